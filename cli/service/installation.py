@@ -13,6 +13,7 @@ from cli.service import unit
 from cli.service.manager import Manager
 from cli.service.processes import Daemon, stop_apps
 from daemon.client import Client
+from daemon.config import ownership
 from daemon.config.home import Home, daemon_pid, write_atomically
 from mesh.errors import DeadlineError, FailedError, FreecloudError, RefusedError, UsageError
 
@@ -141,6 +142,7 @@ class Service:
 
 def check_owner(home: Home) -> None:
     """Refuse another user's state directory, because the service runs as the user who installs it."""
+    ownership.check_owner(home.root)
     with suppress(FileNotFoundError):
         if home.lock.stat().st_uid != os.getuid():
             raise RefusedError(

@@ -124,8 +124,11 @@ def test_a_system_service_takes_over_a_daemon_and_keeps_its_apps(vm: Machine) ->
     node.check_app_survives("restart")
 
     run = node.answer()
-    node.sh("freecloud service install --zone attic")
-    assert "--http=127.0.0.1:7780 --unsandboxed --zone=attic" in node.systemctl("cat")
+    assert "not an address of this machine" in node.fails("freecloud service install --sql 10.9.9.9:6754", 2)
+    node.sh("ip address add 10.9.9.9/32 dev lo; freecloud service install --sql 10.9.9.9:6754")
+    text = node.systemctl("cat")
+    assert "--http=127.0.0.1:7780 --sql=10.9.9.9:6754 --unsandboxed" in text
+    assert "wait-for-addresses 10.9.9.9" in text
     assert node.answer() == run
 
     assert not misfits_printed("service uninstall", node.sh("freecloud service uninstall --json"))

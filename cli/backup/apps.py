@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import chain
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any
 
 from cli.backup.archive import Entry, SectionWriter
 from cli.backup.records import read_records, restore_record
@@ -98,7 +98,7 @@ def restore(entries: Iterator[Entry], context: Context) -> None:
     for entry in entries:
         if entry.kind == "bundle":
             context.progress(f"restoring app {entry.header['app']}")
-            stored = context.client.send_file("POST", "/v1/bundles", cast(BinaryIO, entry.body))
+            stored = context.client.send_file("POST", "/v1/bundles", entry.body)
             if stored["bundle"] != entry.header["bundle"]:
                 raise DamagedError(f"a source of {entry.header['app']} in the backup does not match its hash")
         elif entry.kind in KINDS:

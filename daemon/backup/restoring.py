@@ -198,7 +198,7 @@ async def _old_nodes(services: Services, fields: Fields) -> list[str]:
         warnings.append("the old nodes served HTTPS; start a node with `--https` to do so again")
     for key, cure in (
         ("gateways", "start a node with `--public-url` to have one"),
-        ("hosted", "their services remain at the providers; delete those, and run `freecloud nodes add`"),
+        ("hosted", "run `freecloud nodes add`, and delete the old services once that mesh is gone"),
         ("untrusted", "join them again with `freecloud invite --untrusted`"),
     ):
         if names := listed(fields[key]):

@@ -95,9 +95,10 @@ def stop_warnings(services: Services) -> list[str]:
         ]
     if slots := services.groups.leaning_on(me, living):
         return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]
-    if not keeps_votes(services) and me not in quorum.voters and len(quorum.voters) < VOTERS_KEPT:
+    staying = [node for node, member in members.items() if node != me and is_eligible(member)]
+    if not keeps_votes(services) and 0 < len(staying) < VOTERS_KEPT:
         return [
-            f"this node gave up its vote, because some nodes run an older version: the mesh cannot restart without "
-            f"{names(quorum.voters)}"
+            f"this node gives up its vote, because some nodes run an older version: until it returns, the mesh needs "
+            f"{names(staying)} for a quorum"
         ]
     return []

@@ -27,6 +27,8 @@ SOME_BUCKETS = list(BUCKETS.values())[:3]
 ROWS = 300
 NO_QUORUM = "warning: the mesh has no quorum without this node"
 
+pytestmark = pytest.mark.deadline(900)
+
 
 @pytest.fixture
 def mesh() -> Iterator[Cluster]:
@@ -38,6 +40,11 @@ def ok(node: Daemon, *words: str) -> Done:
     done = node.run(*words)
     assert done.status == 0, f"{words}: {done.err}\n{Home(node.home).daemon_log.read_text()[-3000:]}"
     return done
+
+
+def down_without_warning(node: Daemon) -> None:
+    done = ok(node, "down", "--json")
+    assert done.json == {"text": "stopping", "stopped": True}
 
 
 def execute(node: Daemon, statement: str) -> tuple[int, ...] | None:
@@ -131,10 +138,10 @@ def start(nodes: Sequence[Daemon], *flags: str) -> None:
 def test_any_two_of_three_stopped_nodes_serve_everything(mesh: Cluster, lost: str) -> None:
     data = filled(mesh, 3)
     first, second, third = mesh.nodes
-    assert "warning" not in ok(first, "down").err
+    down_without_warning(first)
     data.write(second)
     assert NO_QUORUM in ok(second, "down").err
-    assert "warning" not in ok(third, "down").err
+    down_without_warning(third)
     start(rest := [node for node in mesh.nodes if node.name != lost])
     data.check(rest)
     assert voters_of(rest[0]) == {frozenset({"n1", "n2", "n3"})}
@@ -154,9 +161,9 @@ def test_three_nodes_that_are_stopped_at_the_same_moment_keep_their_votes(mesh: 
 def test_five_stopped_nodes_restart_without_the_last_one(mesh: Cluster) -> None:
     data = filled(mesh, 5)
     for node in mesh.nodes[:2]:
-        assert "warning" not in ok(node, "down").err
+        down_without_warning(node)
         data.write(mesh.nodes[4])
-    assert "warning" not in ok(mesh.nodes[2], "down").err  # some shards have no holder now, but there is a quorum
+    down_without_warning(mesh.nodes[2])  # some shards have no holder now, but there is a quorum
     ok(mesh.nodes[4], "nodes", "label", "n5", "has=quorum")
     assert "2 of the voters n3, n4, n5" in ok(mesh.nodes[3], "down").err
     ok(mesh.nodes[4], "down")
@@ -173,7 +180,7 @@ def test_one_of_two_nodes_keeps_working_only_if_the_other_was_drained_first(mesh
     wait_until("no quorum", lambda: not first.status()["quorum"]["has_quorum"])
     start([second])
     ok(first, "nodes", "drain", "n2")
-    assert "warning" not in ok(second, "down").err
+    down_without_warning(second)
     data.write(first, files=False)  # an upload needs a second copy
     data.read(first)
     start([second])

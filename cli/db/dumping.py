@@ -157,6 +157,7 @@ class Dump:
         self._columns: dict[str | None, list[Row]] = {}
         self._order: dict[str, list[str]] = {}  # the views in the order of creation, and what each needs
         self._calls: set[str] = set()  # the text with which a call of each function begins
+        self._unmade: list[str] = []  # texts that show that an expression needs something created after its table
         self._relations: list[Row] = []
         self._sequences: list[Row] = []
         self._tables: list[str] = []  # their oids
@@ -204,6 +205,7 @@ class Dump:
                 yield f"CREATE SEQUENCE {names[each[0]]} AS {each[1]} {_counting(each, each[1])};"
         needs = dumped_objects.needs(self._ask)
         waiting = yield from self._first_functions(self._functions, needs)
+        self._unmade = [NAMES_A_RELATION, *(each.call for each in waiting.values())]
         identities = {each[8:]: each for each in sequences if each[7] == "i"}
         later = self._later = []
         self._tables = [str(oid) for oid, kind, _ in relations if kind == "r"]
@@ -239,12 +241,14 @@ class Dump:
                 yield from comment(f"SCHEMA {schema}", remark)
 
     def _first_functions(self, functions: Functions, needs: Needs) -> Generator[str, None, Functions]:
-        """Create the functions that need no table, view or other function, and return the rest."""
+        """Create the functions that need no table or view, not even through another function, and return the rest."""
         if functions:
             yield "SET check_function_bodies = off;"
-        unmade = {*self._columns, *functions}
-        waiting = {oid: each for oid, each in functions.items() if not unmade.isdisjoint(needs.get(oid, ()))}
-        yield from (line for oid, each in functions.items() if oid not in waiting for line in each.statements)
+        waiting = dict(functions)
+        while ready := [
+            oid for oid in waiting if not any(each in waiting or each in self._columns for each in needs.get(oid, ()))
+        ]:
+            yield from (line for oid in ready for line in waiting.pop(oid).statements)
         return waiting
 
     def _positions(self) -> Iterator[str]:
@@ -301,7 +305,7 @@ class Dump:
         text = f"{name} {kind}"
         if generated:
             text += f" GENERATED ALWAYS AS ({expression}) STORED"
-        elif expression is not None and NAMES_A_RELATION in expression:
+        elif expression is not None and any(each in expression for each in self._unmade):
             later.append(f"ALTER TABLE {self._names[table]} ALTER COLUMN {name} SET DEFAULT {expression};")
         elif expression is not None:
             text += f" DEFAULT ({expression})"

@@ -303,3 +303,17 @@ def test_large_rows_are_read_apart(source: Engine, target: Engine, monkeypatch: 
     target.restore(source.save())
     assert target.run("SELECT * FROM s.t ORDER BY i") == source.run("SELECT * FROM s.t ORDER BY i")
     assert target.run(databases_dump.HAS_PUBLIC) == []
+
+
+def test_a_column_may_call_a_function_that_needs_a_table_or_another_function(source: Engine, target: Engine) -> None:
+    source.run("""
+        CREATE TABLE shops (id int); INSERT INTO shops VALUES (7);
+        CREATE FUNCTION shop() RETURNS shops LANGUAGE sql AS 'SELECT * FROM shops';
+        CREATE FUNCTION two() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2';
+        CREATE FUNCTION scaled(n int, factor int DEFAULT two()) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1 * $2';
+        CREATE TABLE orders (shop int DEFAULT (shop()).id, twice int GENERATED ALWAYS AS (scaled(shop)) STORED);
+        INSERT INTO orders VALUES (1)
+    """)
+    target.restore(source.save())
+    target.run("INSERT INTO orders DEFAULT VALUES")
+    assert target.run("TABLE orders ORDER BY 1") == [("1", "2"), ("7", "14")]

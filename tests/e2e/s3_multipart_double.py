@@ -14,8 +14,8 @@ from tests.e2e.storage_double import BUCKET, Request, Response
 
 
 class S3MultipartDouble(S3Double):
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, host: str = "127.0.0.1", port: int = 0) -> None:
+        super().__init__(host, port)
         self.uploads: dict[str, tuple[str, dict[int, bytes]]] = {}  # the key and the parts, by upload id
         self.intercept: Callable[[Request], Response | None] = lambda request: None
         """May answer a request instead of the service, or after calling `serve` itself."""

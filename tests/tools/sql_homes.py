@@ -45,7 +45,6 @@ STORED = (
         "SELECT pg_get_indexdef('birds_by_note'::regclass)",
         [("CREATE INDEX birds_by_note ON public.birds USING gin (note gin_trgm_ops)",)],
     ),
-    (CENSUS, [("common", 4), ("scarce", 2)]),
 )
 """Queries and their results. Those on a key fail if a later version computes another key for a stored value."""
 
@@ -75,11 +74,12 @@ def use_sql_objects(node: Daemon) -> None:
             session.execute(statement)
 
 
-def check_sql_objects(node: Daemon) -> None:
+def check_sql_objects(node: Daemon, *, is_refreshed: bool = False) -> None:
     """Read the stored objects, then check that their keys, checks, dependencies and trigger still apply."""
     with connect(node) as session:
         for query, rows in STORED:
             assert session.execute(query).fetchall() == rows, query
+        assert session.execute(CENSUS).fetchall() == [("common", 10 if is_refreshed else 4), ("scarce", 2)]
         for statement, error in REFUSED:
             with pytest.raises(error):
                 session.execute(statement)

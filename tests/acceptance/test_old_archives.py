@@ -1,0 +1,123 @@
+"""Every backup archive that an earlier version wrote can be restored. `tests.tools.archives` made them."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from daemon.backup.restoring import STEPS
+from daemon.client import Client
+from daemon.providers.vault import open_with_passphrase
+from daemon.remotes.login import login_in
+from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket, check_s3_objects, check_website
+from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.teller import connect
+from tests.providers.double import NO_PROVIDERS
+from tests.tools import archives, backup_homes, homes, s3_homes, sql_homes
+from tests.tools.backup_homes import APP, run
+
+FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
+
+SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
+KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle"}
+
+
+@pytest.fixture
+def node() -> Iterator[Daemon]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    try:
+        with cluster(folder) as mesh:
+            mesh.environment = NO_PROVIDERS | {
+                "FREECLOUD_ACME_DIRECTORY": homes.HOSTED_URL,
+                "FREECLOUD_BACKUP_PASSPHRASE": backup_homes.PASSPHRASE,
+            }
+            yield mesh.add()
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def read_object(node: Daemon, key: str) -> bytes:
+    return b"".join(node.client.content("GET", f"/v1/buckets/files/{key}"))
+
+
+def check_settings(node: Daemon, fixture: Path) -> None:
+    vault = open_with_passphrase(node.client, homes.PASSPHRASE)
+    assert vault.read("vercel").credential.token == homes.TOKENS["vercel"]
+    assert login_in(vault.read(REMOTE_ENTRY).credential).credential["access_key_id"] == "TESTKEY"
+    for path, key, field, expected in (
+        ("/v1/db/instances", "instances", "name", homes.INSTANCE),
+        ("/v1/remotes", "remotes", "cap_bytes", s3_homes.REMOTE_CAP_BYTES),
+        ("/v1/telemetry", "destinations", "origin", homes.CLOSED_ORIGIN),
+        ("/v1/sites", "sites", "site_id", archives.SITE["site_id"]),
+        ("/v1/domains", "domains", "name", homes.SITE_DOMAIN),
+    ):
+        assert [each[field] for each in node.client.get(path)[key]] == [expected]
+    token = json.loads(read_object(node, archives.TOKEN_OBJECT))
+    (stored,) = [json.loads(text) for _, kind, text in archives.read_entries(fixture) if kind == "token"]
+    if time.time() + 3600 < stored["expires_ms"] / 1000:  # a token lasts at most ten years
+        fresh = node.client.post("/v1/tokens", {"name": "new", "scopes": ["read"], "life_ms": 10**6})["token"]
+        repinned = f"{token['token'].rpartition('_')[0]}_{fresh.rpartition('_')[2]}"
+        assert Client(Path(), node=f"http://{node.addresses['http']}", token=repinned).get("/v1/apps")["apps"]
+
+
+def check_databases(node: Daemon) -> None:
+    sql_homes.check_sql_objects(node, is_refreshed=True)
+    with connect(node) as session:
+        assert {query: session.execute(query.encode()).fetchall() for query in homes.SHARDED_ROWS} == homes.SHARDED_ROWS
+        assert session.execute("SELECT nextval('kept_id_seq') > 2").fetchone() == (True,)
+        owner = "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = 'annex'"
+        assert session.execute(owner).fetchone() == ("warden",)
+        with pytest.raises(psycopg.errors.ForeignKeyViolation):
+            session.execute("INSERT INTO orders VALUES (6, 'nobody')")
+        database = session.info.dbname
+    assert [each["name"] for each in node.client.get("/v1/db/shards")["shards"] if each["name"]] == ["eu"]
+    host, _, port = node.addresses["sql"].rpartition(":")
+    login = {"user": "reader", "password": archives.READER_PASSWORD}
+    with psycopg.connect(host=host, port=port, dbname=database, **login) as session:
+        rows = session.execute("SELECT name, price::text, notes FROM shown ORDER BY id").fetchall()
+        assert rows == [("Ada", "1.50", {"a": 1}), (None, None, None)]
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            session.execute("SELECT * FROM kept")
+
+
+def check_files(node: Daemon) -> None:
+    assert {key: read_object(node, key) for key in homes.FILES} == homes.FILES
+    backup_homes.check_versions(node)
+    (bucket,) = [each for each in node.client.get("/v1/buckets")["buckets"] if each["name"] == backup_homes.BUCKET]
+    assert (bucket["versioning"], bucket["quota_bytes"]) == ("on", archives.BUCKET_SETTINGS["quota_bytes"])
+    assert [(rule["prefix"], rule["after_s"]) for rule in bucket["expiry"]] == [("logs/", 3600)]
+    check_s3_objects(node)
+    check_website(node)
+
+
+def check_apps(node: Daemon) -> None:
+    backup_homes.check_releases(node)
+    check_app_with_bucket(node)
+    *values, url = run(node, "apps", "exec", APP, "--", "printenv", *archives.SECRETS, "DATABASE_URL").split()
+    assert values == list(archives.SECRETS.values())
+    with psycopg.connect(url) as session:
+        assert session.execute("SELECT current_user").fetchone() == (f"app_{APP}",)
+    assert [job["name"] for job in node.client.get(f"/v1/apps/{APP}")["cron"]] == ["yearly"]
+
+
+def test_the_archives_have_every_kind_of_entry() -> None:
+    stored = {kind for fixture in FIXTURES for _, kind, _ in archives.read_entries(fixture)}
+    assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
+
+
+@pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
+def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
+    warnings = "\n".join(json.loads(run(node, "backup", "restore", str(fixture), "--json"))["warnings"])
+    assert "the shard eu is no longer pinned to n1" in warnings
+    assert "the hosted nodes of the old mesh (box) are not restored" in warnings
+    check_settings(node, fixture)
+    check_databases(node)
+    check_files(node)
+    check_apps(node)

@@ -27,6 +27,7 @@ import pytest
 
 from consensus.fsm.parts import CHECK
 from consensus.groups.directory import GROUPS_LEVEL
+from consensus.groups.state import GroupState, genesis
 from consensus.ledger import boot
 from consensus.ledger.ledger_alerts import OPENING_DUE
 from consensus.ledger.ledger_facts import Context
@@ -61,7 +62,9 @@ from storage.chunks.chunk_store import ChunkStore
 from storage.chunks.lmdb_index import LmdbIndex
 from storage.index.index_entries import FIRST_KEY
 from storage.index.index_rules import PART as INDEX
+from storage.index.index_rules import part_of
 from storage.index.index_tables import open_index
+from storage.index.indexes import slot_of
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.engine import PASSWORD
 from tests.e2e.opened_home import OpenedHome
@@ -71,7 +74,7 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import homes, s3_homes, sql_homes
+from tests.tools import backup_homes, homes, s3_homes, sql_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -117,6 +120,10 @@ def has_s3(fixture: Path) -> bool:
 
 def has_sql_objects(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= sql_homes.SQL_OBJECTS_LEVEL
+
+
+def has_backups(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= backup_homes.BACKUP_LEVEL
 
 
 def has_dashboard(fixture: Path) -> bool:
@@ -322,7 +329,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
     apps = [s3_homes.APP] * has_s3(fixture) + ["napper"] * has_telemetry(fixture) + ["site"] * has_site(fixture)
-    assert sorted(state.apps) == [*apps, "whereami"]
+    assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
         assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN]
@@ -377,6 +384,34 @@ def test_an_incomplete_upload_is_in_the_index_with_its_part(home: Home, fixture:
     assert base64.b64encode(crc32(content)).decode() in dict(part.stored.fields).values()
 
 
+@pytest.mark.parametrize("fixture", list(filter(has_backups, FIXTURES)), ids=short)
+def test_the_log_entries_of_a_restore_are_applied_again(home: Home, fixture: Path, tmp_path: Path) -> None:
+    """A start skips these entries, because the snapshots cover them."""
+    me, slot = load_identity(home.identity), slot_of(backup_homes.BUCKET)
+
+    def replay(state: LedgerState | GroupState, group: int) -> None:
+        for entry in log.recovered(group).entries:
+            if entry.index > state.applied and entry.kind is EntryKind.NORMAL:
+                state.apply(entry.index, entry.term, entry.payload)
+
+    for name in (INDEX, SQL, "group"):
+        (tmp_path / name).mkdir()
+    parts = [open_index(tmp_path / INDEX, bytes(32)), open_store(tmp_path / SQL, bytes(32))]
+    ledger, index = LedgerState(parts=parts), open_index(tmp_path / "group", bytes(32), name=part_of(slot))
+    with closing(LogStore.open(RealDisk(home.log), me.derive_key("log"), random_bytes=os.urandom)) as log:
+        replay(ledger, LEDGER_GROUP)
+        group, record = GroupState(index), ledger.directory.groups[slot]
+        group.restore(genesis(record)[1])
+        replay(group, record.number)
+    assert (ledger.apps[backup_homes.APP].current, sorted(ledger.runs.of(backup_homes.APP).released)) == (2, [1, 2])
+    check_provider_records(ledger, me.node_id, fixture)
+    with index.reading() as tables:
+        bucket = tables.bucket(backup_homes.BUCKET)
+    assert bucket is not None and (bucket.objects, bucket.old_versions) == (0, 3)
+    for part in (*parts, index):
+        part.rest()
+
+
 @pytest.mark.parametrize("fixture", WITH_FILES, ids=short)
 def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: Home, fixture: Path) -> None:
     with closing(LmdbIndex(home.chunks / "index")) as index:
@@ -425,6 +460,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         sql_homes.check_sql_objects(node)
     if has_telemetry(fixture):
         check_telemetry(node)
+    if has_backups(fixture):
+        backup_homes.check_backups(node)
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

@@ -45,6 +45,7 @@ from tests.earlier import ROOT, unpack
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
+from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
 
@@ -229,6 +230,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
         (folder / name).write_bytes(content)
         do("storage", "upload", str(folder / name), *flags)
 
+    if level >= BACKUP_LEVEL and kind == "level":
+        use_backups(node, folder, TOKENS["vercel"])  # first, because a restore needs an empty mesh
     do("deploy", "--manifest", str(WHEREAMI))
     if level >= APPS_LEVEL and kind == "level":
         (site := folder / "site").mkdir()

@@ -416,7 +416,6 @@ class Serving:
             events=mesh.events,
             refusals=mesh.refusals,
             pulse=mesh.pulse,
-            started_at=trio.current_time(),
             sandbox=self._confinement.probed.rung,
             sandbox_report=self._confinement.report,
             not_named=mesh.not_named,

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import field
+
+import trio
 
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
@@ -116,9 +119,9 @@ class Services:
     events: EventLog
     refusals: Refusals
     pulse: Pulse
-    started_at: float
     sandbox: str
     sandbox_report: SandboxReport
     not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it
     stop: Callable[[], None]
     is_ending: Callable[[], bool]
+    started_at: float = field(default_factory=trio.current_time)

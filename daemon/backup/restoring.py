@@ -22,10 +22,11 @@ from daemon.api.operations import schema
 from daemon.api.patience import change_deadline
 from daemon.api.vault import verified_entry
 from daemon.backup import releases
-from daemon.backup.secret_kinds import DESTINATIONS, Treatment, treatment_of
+from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.backup.target import commit, listed
 from daemon.cdn.settings import decode as decode_settings
 from daemon.domains.ownership import node_records, wildcard_suffixes
+from daemon.export.service import RECORD as DESTINATIONS
 from daemon.keeper.notices import restored_login
 from daemon.remotes.records import RemoteRecord, change_records
 from daemon.s3.management import has_bucket

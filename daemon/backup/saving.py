@@ -13,10 +13,12 @@ from typing import Any
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release
 from daemon.api.patience import change_deadline
-from daemon.backup.secret_kinds import BUCKET_DATA_KEY, PUBLIC_BUCKET, SCHEDULE, Treatment, treatment_of
+from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
+from daemon.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.dashboard.sign_ins import is_browser
 from daemon.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.remotes.records import read_records
+from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
 from mesh.errors import DamagedError, UsageError

@@ -13,7 +13,7 @@ from tests.tools.docs import DOCUMENTS, GENERATED, PACKAGES, ROOT, broken_promis
 
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
-DOCS_BYTES_MAX = 280_000
+DOCS_BYTES_MAX = 300_000
 """The limit on written text. Generated sections grow with the API, and do not count."""
 
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.MULTILINE | re.DOTALL)

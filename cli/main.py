@@ -33,7 +33,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "backup": ("cli.backup.commands", "back up the whole mesh, and restore it"),
     "secrets": ("cli.commands.secrets", "manage secrets for apps"),
     "status": ("cli.commands.status", "show the status of this node and the mesh"),
-    "health": ("cli.commands.health", "check that this node is live or ready, for containers and scripts"),
+    "health": ("cli.commands.health", "check that this node is live or ready, for scripts"),
     "alerts": ("cli.commands.alerts", "list open and recent alerts"),
     "top": ("cli.commands.top", "show the CPU, memory and traffic of nodes and apps"),
     "telemetry": ("cli.commands.telemetry", "send metrics, logs, traces and alerts to other systems"),

@@ -21,7 +21,8 @@ CA_CHARS_MAX = 16 * 1024
 
 SET_EXAMPLE = r"""freecloud backup schedule set /mnt/backups --every 24h
   freecloud backup schedule set s3://backups/home/ \
-    --endpoint https://s3.example.com --cron "0 3 * * *" --keep 30"""
+    --endpoint https://s3.example.com \
+    --cron "0 3 * * *" --keep 30"""
 
 
 def configure(place: Any) -> None:

@@ -91,6 +91,8 @@ COMMANDS = (
     "backup schedule set {migrations} --cron @yearly --passphrase-file {manifest}.passphrase",
     "backup schedule show",
     "backup schedule remove",
+    "backup create {migrations} --passphrase-file {manifest}.passphrase",
+    "backup verify {migrations} --passphrase-file {manifest}.passphrase",
     "backup list {migrations}",
     "vault lock",
     "vault passphrase",
@@ -666,6 +668,7 @@ def test_every_command_prints_what_its_page_says(
     words = ("recover", "--json", "--yes", first.status()["mesh"]["id"])
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)
     assert not misfits_printed("recover", recovered.out)
+    run.add("backup restore")  # it needs an empty mesh; test_old_archives.py checks it
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

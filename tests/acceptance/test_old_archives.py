@@ -22,6 +22,7 @@ from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import archives, backup_homes, homes, s3_homes, sql_homes
 from tests.tools.backup_homes import APP, run
+from tests.tools.schema_check import misfits_printed
 
 FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
 
@@ -114,7 +115,9 @@ def test_the_archives_have_every_kind_of_entry() -> None:
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
 def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
-    warnings = "\n".join(json.loads(run(node, "backup", "restore", str(fixture), "--json"))["warnings"])
+    printed = run(node, "backup", "restore", str(fixture), "--json")
+    assert not misfits_printed("backup restore", printed)
+    warnings = "\n".join(json.loads(printed)["warnings"])
     assert "the shard eu is no longer pinned to n1" in warnings
     assert "the hosted nodes of the old mesh (box) are not restored" in warnings
     check_settings(node, fixture)

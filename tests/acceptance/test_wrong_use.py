@@ -31,7 +31,14 @@ LEAVES = [(words, parser) for words, parser in PARSERS if not verbs_of(parser) o
 NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
-ALSO_NEEDED = {"freecloud db attach": ["--database"], "freecloud db shards forget": ["--yes"]}
+READS_ARCHIVES = {("backup", "verify"), ("backup", "list")}
+"""These need no daemon either."""
+
+ALSO_NEEDED = {
+    "freecloud db attach": ["--database"],
+    "freecloud db shards forget": ["--yes"],
+    "freecloud backup schedule set": ["--every", "24h"],
+}
 """Flags that a command needs although its parser does not mark them as required."""
 
 
@@ -146,7 +153,10 @@ def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tm
         return
     home = tmp_path / "nowhere"
     done = freecloud(*words, *arguments_of(parser, tmp_path), home=home, stdin="value\n", extra=NO_PROVIDERS)
-    one_line(done, 5, str(home), "freecloud up")
+    if words in READS_ARCHIVES:
+        one_line(done, 3, "nothing does not exist")
+    else:
+        one_line(done, 5, str(home), "freecloud up")
     assert not home.exists(), "who only asks makes no home"
 
 
@@ -325,6 +335,10 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
         (["storage", "remote", "rm", "far"], "did you mean `freecloud storage remote remove`"),
         (["storage", "remote", "cap", "far", "lots"], "invalid size"),
         (["storage", "remote", "remove", "far", "--delete-data", "--keep-data"], "--keep-data"),
+        (["backup", "create", "-", "--json"], "--json needs a file"),
+        (["backup", "schedule", "set", "/nowhere"], "--every"),
+        (["backup", "schedule", "set", "/nowhere", "--every", "daily"], "90s, 10m"),
+        (["backup", "schedule", "set", "-", "--every", "24h"], "stdout"),
         (["telemetry", "add"], "requires KIND —"),
         (["telemetry", "add", "influxdb"], "did you mean `influx`"),
         (["telemetry", "add", "otlp", "http://127.0.0.1:9"], "--url"),
@@ -424,6 +438,11 @@ def test_nothing_at_all_is_the_overview_and_exit_2() -> None:
         (["telemetry", "test"], 3),
         (["telemetry", "test", "nothing"], 3),
         (["telemetry", "rm", "\x1b[31m"], 3),
+        (["backup", "restore", "/nowhere/mesh.fcbackup"], 3),
+        (["backup", "schedule", "set", "/nowhere", "--every", "1s"], 2),
+        (["backup", "schedule", "set", "/nowhere", "--cron", "at night"], 2),
+        (["backup", "schedule", "set", "/nowhere", "--every", "24h", "--on", "nobody"], 3),
+        (["backup", "schedule", "remove"], 3),
         (["secrets", "rm", "NOTHING"], 3),
         (["secrets", "set", "not-a-name!"], 2),
         (["auth", "tokens", "revoke", "nothing"], 3),

@@ -18,6 +18,7 @@ from daemon.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.dashboard.sign_ins import is_browser
 from daemon.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.remotes.records import read_records
+from daemon.s3.management import has_bucket
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
@@ -39,7 +40,7 @@ async def read_section(services: Services, section: str) -> list[Record]:
         servers = await _servers(services)
         return [*_vault(services.ledger.state), *_tokens(services.ledger.state), *servers]
     state = services.ledger.state
-    return [
+    records = [
         *_secrets(services, Treatment.BEFORE_APPS),
         *_public_buckets(services),
         *(("app", _app(state, app)) for _, app in sorted(state.apps.items())),
@@ -50,6 +51,7 @@ async def read_section(services: Services, section: str) -> list[Record]:
         ("old_nodes", _old_nodes(state)),
         *(_omitted(name, "this version does not know its kind") for name in state.secrets if not treatment_of(name)),
     ]
+    return [each for each in records if each[0] != "bucket_settings" or await _bucket_exists(services, each[1])]
 
 
 def _vault(state: LedgerState) -> Iterator[Record]:
@@ -100,6 +102,12 @@ def _public_buckets(services: Services) -> Iterator[Record]:
                 yield _omitted(name, "it cannot be decrypted")
             else:
                 yield "bucket_settings", {"bucket": json.loads(settings)["bucket"], "settings": settings}
+
+
+async def _bucket_exists(services: Services, fields: dict[str, Any]) -> bool:
+    """Check the id. An interrupted removal leaves settings behind, which would open a new bucket of the same name."""
+    name, bucket_id = fields["bucket"], json.loads(fields["settings"])["bucket_id"]
+    return await has_bucket(services, name) and services.files.bucket(name).bucket_id == bucket_id
 
 
 def _app(state: LedgerState, app: App) -> dict[str, Any]:

@@ -6,12 +6,16 @@ out with the reason. If the user must then redo it, name it in a warning of the 
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import fields
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
+import trio
 
 from consensus.ledger.ledger_domains import Domain, DomainsSnapshot
 from consensus.ledger.ledger_facts import Facts
@@ -20,6 +24,7 @@ from consensus.ledger.ledger_sites import SiteRecord
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultSnapshot
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
+from daemon.backup import saving
 from daemon.backup.secret_kinds import TREATMENTS, treatment_of
 from daemon.remotes.login import RemoteLogin
 from daemon.remotes.records import RemoteRecord
@@ -114,3 +119,18 @@ def test_a_remotes_credential_is_valid_only_for_its_own_prefix_and_the_folders_o
         others = ("freecloud/bbb/", "", f"{first}restored/../", f"{first}restored/../../x/")
         assert not any(login.is_for("s3", {}, prefix) for prefix in others)
     assert not RemoteLogin("s3", {}, second, {}).is_for("s3", {}, first)
+
+
+def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatch: pytest.MonkeyPatch) -> None:
+    old, new = (
+        ("bucket_settings", {"bucket": "site", "settings": json.dumps({"bucket_id": each})}) for each in ("old", "new")
+    )
+    monkeypatch.setattr(saving, "_public_buckets", lambda services: [old, new])
+    monkeypatch.setattr(saving, "_remotes", lambda services: [])
+    monkeypatch.setattr(saving, "change_deadline", lambda services: 0.0)
+    services: Any = SimpleNamespace(
+        ledger=SimpleNamespace(state=LedgerState(), read_barrier=AsyncMock()),
+        files=SimpleNamespace(refresh=AsyncMock(), bucket=lambda name: SimpleNamespace(bucket_id="new")),
+        keys=None,
+    )
+    assert [each for each in trio.run(saving.read_section, services, "apps") if each[0] == "bucket_settings"] == [new]

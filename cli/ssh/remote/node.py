@@ -32,8 +32,10 @@ KEPT_VARIABLES = re.compile(
     r"PATH|LD_LIBRARY_PATH|SSL_CERT_FILE|(?i:(https?|all|no)_proxy|(pip|npm_config)_\w+)"
     r"|FREECLOUD_(?!\w*(TOKEN|SECRET|PASSPHRASE)$|(HOME|NODE|NAME|ZONE|LABELS)$)\w+"
 )
-NOT_REPEATED = ("home", "name", "zone", "labels", "ready-descriptor", "join-descriptor")
+NOT_REPEATED = ("home", "name", "zone", "labels", "ready-descriptor", "join-descriptor", "key-descriptor")
 """The mesh remembers a node's name, zone and labels, which may have been changed since the daemon started."""
+
+SECRET_LOST = "the node no longer has its join secret; restart it with FREECLOUD_JOIN_SECRET_FILE to admit peers again"
 
 
 def default_home() -> Path:
@@ -47,6 +49,7 @@ class Node:
 
     def __init__(self, installation: Installation, home: str | None) -> None:
         self._installation = installation
+        self._notices: list[str] = []
         self._file = installation.folder / "node.json"
         saved: dict[str, Any] = json.loads(self._file.read_text()) if self._file.exists() else {}
         unit_home = _home_of_default_unit()
@@ -81,6 +84,8 @@ class Node:
             raise Failure(f"cannot restart the daemon in {self.home}", why="it seems to run in a container")
         environment = dict(word.partition("=")[::2] for word in variables)
         flags = dict(word[2:].partition("=")[::2] for word in command if word.startswith("--"))
+        if "key-descriptor" in flags and not environment.get("FREECLOUD_JOIN_SECRET_FILE"):
+            self._notices.append(SECRET_LOST)
         self._start = {
             "home": str(self.home),
             "flags": {name.replace("_", "-"): value for name, value in flags.items() if name not in NOT_REPEATED},
@@ -120,7 +125,7 @@ class Node:
             raise Failure("cannot join the mesh" if token else "the node is stopped and did not start", why=cause(done))
         self._start["flags"] = {name: value for name, value in flags.items() if name not in NOT_REPEATED}
         self._save()
-        notices: list[str] = json.loads(done.stdout)["notices"]
+        notices: list[str] = [*self._notices, *json.loads(done.stdout)["notices"]]
         if not service:
             return False, notices
         done = self._install_service({})

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import ast
 import shutil
+import subprocess
 import sys
 import zipfile
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -17,7 +20,7 @@ from cli.ssh.connection import connect, ssh_command
 from cli.ssh.platforms import Platform, download
 from cli.ssh.remote.agent import listen_address
 from cli.ssh.remote.installation import unpack
-from cli.ssh.remote.node import KEPT_VARIABLES
+from cli.ssh.remote.node import KEPT_VARIABLES, SECRET_LOST, Node
 from cli.ssh.remote.processes import Failure
 from mesh.errors import FailedError, UnreachableError, UsageError
 from tests.tools.docs import PACKAGES, ROOT
@@ -148,3 +151,36 @@ def test_a_restart_keeps_the_settings_in_the_environment_but_no_credentials() ->
     kept = ["PATH", "https_proxy", "FREECLOUD_PASSPHRASE_FILE", "FREECLOUD_SANDBOX", "FREECLOUD_NAMES"]
     dropped = ["PYTHONPATH", "FREECLOUD_TOKEN", "FREECLOUD_VAULT_PASSPHRASE", "FREECLOUD_NAME", "SSH_AUTH_SOCK"]
     assert list(filter(KEPT_VARIABLES.fullmatch, kept + dropped)) == kept
+
+
+DAEMON_DOUBLE = """
+import fcntl, os, sys
+lock = open("lock", "w")
+fcntl.flock(lock, fcntl.LOCK_EX)
+print(os.getpid(), file=lock, flush=True)
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the daemon's settings are read from /proc")
+@pytest.mark.parametrize("environment", [{}, {"FREECLOUD_JOIN_SECRET_FILE": "/run/secret"}])
+def test_a_node_with_a_join_secret_restarts_without_its_old_pipe(
+    environment: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commands = []
+
+    def record(self: Node, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        commands.append(words)
+        return subprocess.CompletedProcess(words, 0, '{"notices": []}')
+
+    monkeypatch.setattr(Node, "_freecloud", record)
+    monkeypatch.chdir(tmp_path)
+    installation: Any = SimpleNamespace(folder=tmp_path)
+    node, pipe = Node(installation, str(tmp_path)), subprocess.PIPE
+    command = [sys.executable, "-c", DAEMON_DOUBLE, "daemon", "--peers=a,b", "--key-descriptor=5"]
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment) as daemon:
+        assert daemon.stdout is not None and daemon.stdout.readline()
+        node.stop()
+    assert node.start({}, "", service=False) == (False, [] if environment else [SECRET_LOST])
+    assert commands == [("up", "--detach", "--peers=a,b")]

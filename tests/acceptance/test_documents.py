@@ -195,8 +195,8 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"Job", "LostObject", "SandboxProblem"}
-"""Documents that no mesh gives that is idle and well."""
+NEVER_MET = {"BackupFailure", "Job", "LostObject", "SandboxProblem", "Upgrade"}
+"""Documents that an idle, healthy mesh of one version never returns."""
 
 
 @pytest.fixture
@@ -463,6 +463,9 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
     wanted = {"location": str(node.home.parent), "cron": "@yearly", "keep": 1, "key": key}
     assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
     assert ask.put_as_owner(path, wanted) == ask("GET", path)
+    ask.put_as_owner(path, {"location": wanted["location"], "every_s": 86_400, "keep": 1, "key": key})
+    wait_until("the first backup runs", lambda: ask.as_owner(path)["schedule"]["running"], poll_s=0.01)
+    wait_until("the backup succeeds", lambda: ask.as_owner(path)["schedule"]["last_success"])
     assert ask("DELETE", path) == {"schedule": None}
 
 

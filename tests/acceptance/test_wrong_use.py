@@ -35,6 +35,7 @@ READS_ARCHIVES = {("backup", "verify"), ("backup", "list")}
 """These need no daemon either."""
 
 ALSO_NEEDED = {
+    "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],
     "freecloud db shards forget": ["--yes"],
     "freecloud backup schedule set": ["--every", "24h"],

@@ -26,7 +26,7 @@ READ_BYTES = 2048
 LOOKUPS_MAX = 8
 NAMES_MAX = 1024
 NAME_KEPT_S = 5.0
-"""How long the result of a look-up is used. A container gets a new address, under its old name, at each restart."""
+"""The lifetime of a cached DNS result. A container gets a new address, under its old name, at each restart."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""How a backup treats each kind of secret. The name of a hidden secret has a colon, and its prefix gives its kind."""
+"""The treatment of each kind of secret in a backup. A hidden secret has a prefix and a colon that give its kind."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ from mesh.transports.tcp import TcpStream
 
 RETRY_S = 1.0
 REPEAT_S = 30.0
-"""How often an unchanged reason for waiting is reported. `up --detach` gives up after 60 s of silence."""
+"""The interval between reports of one reason for waiting. `up --detach` gives up after 60 s of silence."""
 
 DETACHED_WAIT_S = 600.0
 """In the foreground a node waits until it is stopped, because its service manager would only start it again."""

@@ -161,7 +161,7 @@ class S3Streams:
         accept: tuple[str | int, ...] = (),
         pauses_max: int | None = None,
     ) -> Reply:
-        """Send a request until it succeeds, fails for good, or gets one of the statuses or error codes in `accept`."""
+        """Send a request until it succeeds, fails permanently, or gets a status or error code in `accept`."""
         path = "" if key is None else f"/{quote(check_object_key(key))}"
         client = self._slow_client if body else self._client
 

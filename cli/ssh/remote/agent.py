@@ -20,7 +20,7 @@ from cli.ssh.remote.processes import Failure
 
 MESH_PORTS = range(6700, 6780)
 NARROW_ARCHITECTURES = {"aarch64": "armv7l", "armv8l": "armv7l", "x86_64": "i686"}
-"""What a 32-bit Python runs on a 64-bit kernel, as on Raspberry Pi OS."""
+"""The architecture of a 32-bit Python on a 64-bit kernel, as on Raspberry Pi OS."""
 
 Answer = dict[str, Any]
 

@@ -425,7 +425,7 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
     assert len(found[0]) >= 3
 
 
-@pytest.mark.soak_except("^level-1-cffb", "^level-(1[2-9]|[2-9][0-9])-", "^rekey-")
+@pytest.mark.soak_except("^level-1-cffb", f"^level-(12|{FEATURE_LEVEL})-", "^rekey-")
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_a_daemon_starts_on_it_and_has_everything(
     node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path

@@ -148,7 +148,7 @@ def run(script: str, folder: Path, variables: Variables) -> subprocess.Completed
     )  # fmt: skip
 
 
-@pytest.mark.soak_except("kysely", "node_pg_migrate")
+@pytest.mark.soak_except("node_pg_migrate")
 @pytest.mark.parametrize("tool", TOOLS)
 def test_a_tool_prints_the_same_as_on_postgresql(
     servers: Servers, installed: Callable[[str], Path], tmp_path: Path, tool: str

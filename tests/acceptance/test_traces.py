@@ -31,7 +31,14 @@ LIBRARIES = (
     *("opentelemetry*", "google", "requests", "urllib3", "idna", "certifi", "charset_normalizer"),
     *("psycopg", "psycopg_binary", "psycopg_binary.libs", "typing_extensions.py"),
 )
-CLIENT = ("daemon/__init__.py", "daemon/client.py", "daemon/sending.py", "mesh/__init__.py", "mesh/errors.py")
+CLIENT = (
+    "daemon/__init__.py",
+    "daemon/client.py",
+    "daemon/client_environment.py",
+    "daemon/sending.py",
+    "mesh/__init__.py",
+    "mesh/errors.py",
+)
 
 
 @dataclass

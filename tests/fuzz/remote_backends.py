@@ -9,6 +9,7 @@ from itertools import islice
 
 from mesh.errors import UsageError
 from storage.backends.base import BackendError, open_backend
+from storage.backends.s3 import S3Backend
 from storage.backends.settings import check_credential, check_settings
 from storage.backends.transport import Reply
 from tests.e2e.firebase import service_account
@@ -64,7 +65,7 @@ def settings(raw: bytes) -> None:
 def response(raw: bytes) -> None:
     reply = Reply(int(raw[:3]) if raw[:3].isdigit() else 200, HEADERS, raw[4:])
     for backend in _backends():
-        backend._http.send = lambda *_: reply
+        (backend.http if isinstance(backend, S3Backend) else backend._http).send = lambda *_: reply
         for call in (backend.get, backend.delete):
             with suppress(BackendError):
                 call("a")

@@ -24,7 +24,10 @@ def test_what_is_kept_reaches_the_parser_s_branches_and_breaks_nothing(target: T
 
 
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.name)
-def test_changed_inputs_raise_nothing_take_no_time_and_leave_nothing(target: Target) -> None:
+def test_changed_inputs_raise_nothing_take_no_time_and_leave_nothing(
+    target: Target, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.fuzz.run.SLOW_S", 1.0)  # a hang, on any machine; `make soak` keeps the tight bound
     found = hammer(target, round(INPUTS * target.share), seed=1)
     assert not found.findings
     assert found.growth_mib < GROWTH_MIB_MAX

@@ -12,6 +12,7 @@ import trio.testing
 
 from consensus.ledger.ledger_entries import Admit, ChangeMember
 from consensus.ledger.records import MemberStatus
+from consensus.raft.messages import Configuration
 from daemon.api.system import _stop
 from daemon.config.home import Home
 from daemon.services import Services
@@ -26,11 +27,13 @@ class TwoVoters(LocalLedger):
     """`down` on one of them waits for the other to decide alone."""
 
     is_leader = False
+    leader = member(2).node_id
 
     def __init__(self) -> None:
         super().__init__()
         self.script.invite()
         self.script.say(Admit("t", member(2), ()))
+        self.configuration = Configuration(frozenset(self.state.members), frozenset(), frozenset())
 
     def quorum(self) -> Any:
         return SimpleNamespace(has_leader=True, reached=tuple(self.state.members), voters=tuple(self.state.members))
@@ -50,6 +53,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         ),
         views=SimpleNamespace(view=lambda: {first.node_id: view}),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
+        groups=None,
         stop=lambda: stopped.append(True),
     )
     told: list[dict[str, Any]] = []
@@ -85,6 +89,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         pulse=Pulse(),
         started_at=trio.current_time(),
+        groups=None,
         is_ending=lambda: is_ending,
     )
     view.is_indirect = False

@@ -59,6 +59,7 @@ def test_a_mesh_with_an_older_node_refuses_a_remote() -> None:
 def test_status_asks_for_a_new_key_after_30_days(rotation: str, days: int, count: int) -> None:
     entry = SimpleNamespace(name="remote-far", kind="token", rotation=rotation, issued_ms=0)
     state: Any = SimpleNamespace(vault=SimpleNamespace(entries={entry.name: entry}, is_due_early=lambda entry: False))
+    state.secrets = {}
     advice = "create a new key at the provider and run `freecloud storage remote rotate far`"
     expected = f"the credential of remote far is 31 days old; {advice}"
     assert list(rotation_warnings(state, days * DAY_MS)) == [expected] * count

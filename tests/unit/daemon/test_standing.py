@@ -115,7 +115,7 @@ async def test_a_log_that_was_never_registered_is_when_its_owner_has_opened_an_e
 
 async def test_a_memory_that_nobody_else_holds_is_never_moved_aside() -> None:
     answers = Answers(RefusedError("n1 comes back with old state", code="fenced.old"))
-    answers.voters = (ME,)
+    answers.voters, answers.is_leader = (ME,), True
     with pytest.raises(FencedError, match="from different points in time"):
         await answers.register()
 

@@ -24,7 +24,7 @@ from tests.unit.scheduler.test_service import LocalLedger
 
 
 class TwoVoters(LocalLedger):
-    """`down` on one of them waits for the other to decide alone."""
+    """A ledger double with two voters, of which the other one leads."""
 
     is_leader = False
     leader = member(2).node_id
@@ -89,7 +89,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         pulse=Pulse(),
         started_at=trio.current_time(),
-        groups=None,
+        groups=SimpleNamespace(until_others_lead=lambda deadline: trio.sleep_forever()),
         is_ending=lambda: is_ending,
     )
     view.is_indirect = False

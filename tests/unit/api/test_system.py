@@ -39,6 +39,10 @@ class TwoVoters(LocalLedger):
         return SimpleNamespace(has_leader=True, reached=tuple(self.state.members), voters=tuple(self.state.members))
 
 
+async def never_done(deadline: float) -> None:
+    await trio.sleep_forever()
+
+
 async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopped() -> None:
     first, me = member(1), member(2)
     view = SimpleNamespace(state=MemberState.ALIVE, record=None, heard_at=0.0, is_indirect=False)
@@ -89,7 +93,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         pulse=Pulse(),
         started_at=trio.current_time(),
-        groups=SimpleNamespace(until_others_lead=lambda deadline: trio.sleep_forever()),
+        groups=SimpleNamespace(until_others_lead=never_done),
         is_ending=lambda: is_ending,
     )
     view.is_indirect = False

@@ -71,7 +71,6 @@ class FirstFailure:
 
     assignment: Assignment
     cause: str
-    was_alone: bool  # no other node had a replica of the release
 
 
 @dataclass(frozen=True, slots=True)

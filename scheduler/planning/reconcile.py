@@ -172,18 +172,21 @@ class _AppPlan:
 
         Returns:
             That node, if its failed replicas should move now. They wait while replicas that were already starting
-            elsewhere show whether the release can start at all.
+            elsewhere show whether the release can start at all. The assignments alone decide this, so that a new
+            leader continues a move.
         """
         first = self._view.seen.first_failures.get(self._app.name)
         if first is None or first.assignment.release != self._app.current:
             return None
         wish = replace(self._wish, troubled=self._wish.troubled | {first.assignment.node})
-        conditions = [condition_of(self._view, each) for each in current if not self._view.is_gone(each.node)]
-        is_moving = len(conditions) > wanted(self._app, self._manifest)  # its replacement may have taken the last room
+        live = [each for each in current if not self._view.is_gone(each.node)]
+        is_moving = len(live) > wanted(self._app, self._manifest)  # its replacement may have taken the last room
         if not is_moving and not isinstance(place(self._landscape, wish), Placed):
             return None
         self._wish = wish
-        return first.assignment.node if first.was_alone or Condition.HEALTHY in conditions else None
+        is_alone = all(each.node == first.assignment.node for each in live)
+        can_start = any(condition_of(self._view, each) is Condition.HEALTHY for each in live)
+        return first.assignment.node if is_alone or is_moving or can_start else None
 
     def _judged(self, assignment: Assignment) -> Replica:
         current = assignment.release == self._app.current

@@ -123,8 +123,7 @@ def _first_failures(before: Sightings, view: ClusterView) -> Mapping[str, FirstF
     current = [each for each in view.assignments.values() if (each.app, each.release) in rolling]
     for assignment in current:
         if assignment.app not in found and (cause := start_failure(view, assignment)):
-            nodes = {each.node for each in current if each.app == assignment.app and not view.is_gone(each.node)}
-            found[assignment.app] = FirstFailure(assignment, cause, was_alone=nodes == {assignment.node})
+            found[assignment.app] = FirstFailure(assignment, cause)
     return found
 
 

@@ -75,6 +75,47 @@ def test_one_crash_of_the_same_kind_on_a_second_node_fails_the_release(is_update
     assert f"failed: crashed 3 times in a row: exit status 1 ({first.replica_id} on" in cluster.facts.apps["web"].reason
 
 
+def moving_after_an_election(health: ReplicaHealth) -> Cluster:
+    """Return a mesh whose leader changed after web-1 could not start and web-2 was placed to replace it."""
+    cluster = cluster_of(2)
+    cluster.deploy(replace(WEB, replicas=1))
+    cluster.act()
+    cluster.health["web-1"], cluster.details["web-1"] = health, NOT_FOUND
+    cluster.act()
+    cluster.new_leader()
+    cluster.act()
+    assert [each.replica_id for each in cluster.of("web")] == ["web-1", "web-2"]
+    return cluster
+
+
+@pytest.mark.parametrize("health", [ReplicaHealth.STARTING, ReplicaHealth.BACKING_OFF])
+def test_a_new_leader_fails_the_release_when_the_second_node_fails_too(health: ReplicaHealth) -> None:
+    cluster = moving_after_an_election(health)
+    report(cluster, NOT_FOUND, "web-2")
+    assert cluster.state("web") is ReleaseState.FAILED
+    assert "no progress" not in cluster.facts.apps["web"].reason
+
+
+@pytest.mark.parametrize("health", [ReplicaHealth.STARTING, ReplicaHealth.BACKING_OFF])
+def test_a_new_leader_completes_the_move_away_from_a_faulty_node(health: ReplicaHealth) -> None:
+    cluster = moving_after_an_election(health)
+    cluster.health["web-2"] = ReplicaHealth.HEALTHY
+    cluster.act()
+    assert cluster.state("web") is ReleaseState.STABLE
+    assert [each.replica_id for each in cluster.of("web")] == ["web-2"]
+
+
+def test_a_failed_replica_moves_once_the_replicas_on_other_nodes_are_gone() -> None:
+    cluster = cluster_of(3)
+    cluster.deploy(replace(WEB, replicas=2))
+    cluster.act()
+    failing = cluster.facts.assignments["web-1"].node
+    report(cluster, NOT_FOUND, "web-1")
+    cluster.out(cluster.facts.assignments["web-2"].node)
+    cluster.act()
+    assert len([each for each in cluster.of("web") if each.node != failing]) == 2
+
+
 def test_different_causes_on_two_nodes_are_both_named() -> None:
     cluster = cluster_of(3)
     cluster.deploy(replace(WEB, replicas=1))

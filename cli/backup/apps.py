@@ -67,7 +67,7 @@ def _save_app(archive: SectionWriter, context: Context, app: dict[str, Any]) -> 
             except UnavailableError as error:
                 if error.stable_code != UnavailableError.code:  # this node failed, not the source's holders
                     raise
-                context.warn(f"the source of {name}, release {numbers}, is not in the backup: {error}")
+                context.warn_of_omission(f"the source of {name}, release {numbers}, is not in the backup: {error}")
                 continue
             archive.add("bundle", {"app": name, "bundle": bundle}, chain([first], pieces))
     order = {app["previous_stable"]: 1, app["current"]: 0}

@@ -19,7 +19,7 @@ def read_records(context: Context, section: str) -> list[tuple[str, dict[str, An
     for line in context.client.lines("GET", PATH, query={"section": section}, timeout=TIMEOUT_S):
         kind, fields = line["kind"], json.loads(line["fields"])
         if kind == "warning":
-            context.warn(fields["text"])
+            context.warn_of_omission(fields["text"])
         else:
             records.append((kind, fields))
     return records

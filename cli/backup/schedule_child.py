@@ -1,8 +1,8 @@
 """The daemon's child process for scheduled backups. It uses the messages of `daemon.keeper.child`:
 
-daemon   {"job": "check" | "backup", "schedule": {...}, "home": PATH, "socket": PATH}
-child    {"progress": TEXT, "written": BYTES}                                        at most once a second
-         {"result": {"location", "size_bytes", "warnings"}} | {"error": {...}}       last
+daemon   {"job": "check" | "backup", "schedule": {...}, "last_complete": NAME, "home": PATH, "socket": PATH}
+child    {"progress": TEXT, "written": BYTES}                                                     at most once a second
+         {"result": {"location", "size_bytes", "warnings", "last_complete"}} | {"error": {...}}   last
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
             return {"result": {}}
         memory_kib, passes, salt, secret = schedule["key"].split(":")
         key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
-        return {"result": back_up(place, key, schedule["keep"], Client(Path(job["socket"])), Path(job["home"]))}
+        client, home = Client(Path(job["socket"])), Path(job["home"])
+        return {"result": back_up(place, key, client, home, keep=schedule["keep"], last_complete=job["last_complete"])}
     except OSError as error:
         raise FailedError(f"cannot write to {schedule['location']}", why=_cause(error)) from error
 
@@ -55,8 +56,10 @@ def check(place: Directory) -> None:
         place.delete(name)
 
 
-def back_up(place: Directory, key: ArchiveKey, keep: int, client: Client, home: Path) -> dict[str, Any]:
-    """Make an archive, and only then delete the expired ones."""
+def back_up(
+    place: Directory, key: ArchiveKey, client: Client, home: Path, *, keep: int, last_complete: str
+) -> dict[str, Any]:
+    """Make an archive, and only then delete the expired ones. The newest archive without omissions always stays."""
     mesh, taken, now = operations.mesh_id(client), place.files(), time.time()
     while (name := scheduled_name(mesh, now)) in taken:
         now += 1
@@ -64,15 +67,25 @@ def back_up(place: Directory, key: ArchiveKey, keep: int, client: Client, home: 
     with _as_warning("cannot remove unfinished archives", warnings):
         place.discard_unfinished(lambda each: catalog.describe(each).is_scheduled_by(mesh))
     watched = _Watched(place.at(name))
-    report = operations.create(watched, key, Context(client, home, watched.progress, lambda text: None))
+    context = Context(client, home, watched.progress, lambda text: None)
+    report = operations.create(watched, key, context)
+    last_complete = last_complete if context.omissions else name
     with _as_warning("cannot delete old archives", warnings):
         for old in catalog.expired(catalog.archives(place.files()), mesh, name, keep):
-            place.delete(old)
+            if old == last_complete:
+                warnings.append(f"{old} is kept beyond --keep, because it is the newest complete archive")
+            else:
+                place.delete(old)
     warnings += report["warnings"]
     shown = [each[:WARNING_CHARS_MAX] for each in warnings[:WARNINGS_MAX]]
     if len(warnings) > WARNINGS_MAX:
         shown.append(f"{len(warnings) - WARNINGS_MAX} more warnings, which `freecloud backup verify` shows")
-    return {"location": report["location"], "size_bytes": report["size_bytes"], "warnings": shown}
+    return {
+        "location": report["location"],
+        "size_bytes": report["size_bytes"],
+        "warnings": shown,
+        "last_complete": last_complete,
+    }
 
 
 def scheduled_name(mesh: str, now: float) -> str:

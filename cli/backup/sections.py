@@ -41,6 +41,12 @@ class Context:
     resuming: bool = False  # an earlier restore of this archive was interrupted
     started_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
+    omissions: list[str] = field(default_factory=list)
+
+    def warn_of_omission(self, text: str) -> None:
+        """Warn that the archive lacks something that an earlier one may have."""
+        self.omissions.append(text)
+        self.warn(text)
 
 
 class Section(Protocol):

@@ -17,6 +17,7 @@ from cli.backup import catalog
 from cli.backup.s3_locations import Access, Prefix
 from cli.backup.schedule_child import check, scheduled_name
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
+from tests.e2e.cuts import WHEREAMI
 from tests.e2e.garage import garage, needs_garage
 from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.s3_multipart_double import S3MultipartDouble
@@ -117,6 +118,32 @@ def test_a_failure_is_shown_and_retried_and_deletes_nothing(node: Daemon) -> Non
         assert not problems(node)
         assert old not in service.objects
     node.client.delete(PATH)
+
+
+@pytest.mark.soak
+def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: Path) -> None:
+    def back_up() -> dict[str, Any]:
+        before = (schedule_of(node) or {}).get("last_success")
+        backup(node, "schedule", "set", tmp_path, "--every", "24h", "--keep", "1")
+        return wait_until("a backup", lambda: (last := schedule_of(node)["last_success"]) != before and last, 120)
+
+    def kept() -> list[str]:
+        return sorted(map(str, tmp_path.iterdir()))
+
+    with new_mesh(1) as mesh:
+        (node,) = mesh.nodes
+        assert node.run("deploy", "--manifest", str(WHEREAMI)).status == 0
+        complete = back_up()["location"]
+        for path in filter(Path.is_file, list((node.home / "bundles").rglob("*"))):
+            path.unlink()
+        for _ in range(2):
+            partial = back_up()
+            assert kept() == [complete, partial["location"]]
+            assert "newest complete archive" in partial["warnings"][0]
+            assert "is not in the backup" in partial["warnings"][1]
+        assert node.run("deploy", "--manifest", str(WHEREAMI)).status == 0  # uploads the source again
+        last = back_up()
+        assert (kept(), last["warnings"]) == ([last["location"]], [])
 
 
 @pytest.mark.soak

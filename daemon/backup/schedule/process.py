@@ -9,7 +9,7 @@ from dataclasses import asdict
 
 import trio
 
-from daemon.backup.schedule.records import Schedule
+from daemon.backup.schedule.records import Record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
 from daemon.keeper.process import Message, spawn
 from daemon.services import Services
@@ -24,16 +24,18 @@ STALL_S = 3 * 3600.0
 async def check_destination(services: Services, schedule_json: str) -> None:
     """Raise unless this node can write, list and delete at the destination."""
     with trio.move_on_after(CHECK_S):
-        await _run(services, "check", json.loads(schedule_json), lambda message: None)
+        await _run(services, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
         return
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
-async def back_up(services: Services, schedule: Schedule, expected_bytes: int) -> Message:
+async def back_up(services: Services, record: Record) -> Message:
     """Make one archive, show it as a job, and return the child's result."""
+    schedule, last = record.schedule, record.success
+    request = {"job": "backup", "schedule": asdict(schedule), "last_complete": last.last_complete if last else ""}
     text, end = f"backing up to {schedule.location}", trio.current_time() + RUN_MS_MAX / 1000
     with (
-        services.jobs.running("backup.scheduled", text, expected_bytes >> 20) as job,
+        services.jobs.running("backup.scheduled", text, last.size_bytes >> 20 if last else 0) as job,
         trio.move_on_after(STALL_S) as bound,
     ):
 
@@ -41,19 +43,19 @@ async def back_up(services: Services, schedule: Schedule, expected_bytes: int) -
             job.done, job.text = message["written"] >> 20, f"{text}, in MiB: {message['progress']}".removesuffix(": ")
             bound.deadline = min(trio.current_time() + STALL_S, end)
 
-        return await _run(services, "backup", asdict(schedule), progress)
+        return await _run(services, request, progress)
     why = f"it made no progress for {STALL_S / 3600:.0f} hours"
     raise DeadlineError(
         "the backup was stopped", why=f"it took over {RUN_MS_MAX // HOUR_MS} hours" if bound.deadline == end else why
     )
 
 
-async def _run(services: Services, job: str, schedule: Message, progress: Callable[[Message], None]) -> Message:
+async def _run(services: Services, request: Message, progress: Callable[[Message], None]) -> Message:
     paths = {"home": str(services.home.root.absolute()), "socket": str(services.home.socket.absolute())}
     try:
         async with spawn(PROGRAM) as child:
             try:
-                await child.send({"job": job, "schedule": schedule, **paths})
+                await child.send(request | paths)
                 result: Message = (await child.follow(progress))["result"]
             finally:
                 await child.terminate()

@@ -39,6 +39,7 @@ class Success:
     location: str
     size_bytes: int
     warnings: list[str]
+    last_complete: str = ""  # the name of the newest archive without omissions
 
 
 @dataclass(frozen=True, slots=True)

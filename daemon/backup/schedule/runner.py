@@ -98,13 +98,13 @@ class Runner:
             nursery.cancel_scope.cancel()
 
     async def _attempt(self, record: Record, run: Run) -> Success | Failure:
-        expected_bytes = record.success.size_bytes if record.success else 0
         try:
-            made = await process.back_up(self._services, record.schedule, expected_bytes)
+            made = await process.back_up(self._services, record)
         except FreecloudError as error:
             return Failure(self._me, await self._now_ms(), str(error))
-        ended_ms = await self._now_ms()
-        return Success(self._me, run.started_ms, ended_ms, made["location"], made["size_bytes"], made["warnings"])
+        ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
+        last_complete = made["last_complete"]
+        return Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
 
     async def _cancel_when_replaced(self, run: Run, scope: trio.CancelScope) -> None:
         while True:

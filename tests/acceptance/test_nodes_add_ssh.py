@@ -103,7 +103,7 @@ def test_root_adds_a_machine_from_an_installed_wheel_and_a_second_run_restarts_i
 def test_an_interrupted_run_is_finished_with_a_password_as_an_untrusted_user(site: Site, tmp_path: Path) -> None:
     process = site.first.begin("nodes", "add", *site.box.flags(USER), "--untrusted")
     folder = site.box.home / ".local/lib/freecloud"
-    wait_until("files arrive", lambda: list(folder.glob("venv.new/lib/*/site-packages/cli")), limit_s=ADD_S)
+    wait_until("files arrive", lambda: list(folder.glob("installing/lib/*/site-packages/cli")), limit_s=ADD_S)
     process.send_signal(signal.SIGINT)
     assert "run the same command again" in process.communicate(timeout=60)[1] and process.returncode == 130
     askpass = tmp_path / "askpass"

@@ -61,7 +61,7 @@ class Agent:
     def start(self, flags: Mapping[str, str], token: str, service: bool) -> Answer:
         """Switch to the new code in one step, so that a lost session does not leave the node stopped."""
         self._node.stop()
-        self.installation.activate(self._node.home, default_home())
+        of_activation = self.installation.activate(self._node.home, default_home())
         of_path = self.installation.put_on_path()
         is_service, notices = self._node.start(flags, token, service=service)
         self.installation.clean()
@@ -70,7 +70,7 @@ class Agent:
             "home": str(self._node.home),
             "command": str(self.installation.command),
             "service": is_service,
-            "notices": [*notices, *of_path],
+            "notices": [*notices, *of_activation, *of_path],
         }
 
 

@@ -40,9 +40,9 @@ class Installation:
         self.current = self.folder / "venv"
         self.python = self.current / "bin" / "python"
         self.command = self.current / "bin" / "freecloud"
-        self._staged = self.folder / "venv.new"
-        self._replaced = self.folder / "venv.old"
-        self._wheels = self.folder / "wheels"
+        self._staged = self.folder / "installing"
+        self._replaced = self.folder / "installing.old"
+        self._wheels = self.folder / "installing.tmp"
         self._lock: IO[bytes] | None = None
 
     def lock(self) -> None:
@@ -109,17 +109,22 @@ class Installation:
         (self._staged / "build").write_text(f"{fingerprint} {_python_identity()}")
         os.sync()
 
-    def activate(self, home: Path, default_home: Path) -> None:
-        """Replace the environment in use, if a new one was built. No daemon may be running from it."""
+    def activate(self, home: Path, default_home: Path) -> list[str]:
+        """Replace the environment in use, if a new one was built, and return notices. No daemon may run from it."""
+        notices = []
         if (self._staged / "build").exists():
-            if self.current.exists():
+            if (self.current / "build").is_file() and not self.current.is_symlink():
                 self.current.rename(self._replaced)
+            elif os.path.lexists(self.current):
+                kept = self.current.rename(self.folder / time.strftime("venv.before-%Y%m%dT%H%M%SZ", time.gmtime()))
+                notices.append(f"{self.current} was not made by this command, so it was moved to {kept}")
             self._staged.rename(self.current)
         default = DEFAULT_HOME.format(uid=os.geteuid(), home=shlex.quote(str(home))) if home != default_home else ""
         temporary = self.command.with_name("freecloud.new")
         temporary.write_text(LAUNCHER.format(default_home=default, python=shlex.quote(str(self.python))))
         temporary.chmod(0o755)
         temporary.replace(self.command)
+        return notices
 
     def put_on_path(self) -> list[str]:
         """Link the command into the usual folder, and return notices if the user has to do more."""

@@ -19,7 +19,7 @@ from cli.ssh import remote, wheels
 from cli.ssh.connection import connect, ssh_command
 from cli.ssh.platforms import Platform, download
 from cli.ssh.remote.agent import listen_address
-from cli.ssh.remote.installation import unpack
+from cli.ssh.remote.installation import Installation, unpack
 from cli.ssh.remote.node import KEPT_VARIABLES, SECRET_LOST, Node
 from cli.ssh.remote.processes import Failure
 from mesh.errors import FailedError, UnreachableError, UsageError
@@ -184,3 +184,23 @@ def test_a_node_with_a_join_secret_restarts_without_its_old_pipe(
         node.stop()
     assert node.start({}, "", service=False) == (False, [] if environment else [SECRET_LOST])
     assert commands == [("up", "--detach", "--peers=a,b")]
+
+
+def test_an_installation_deletes_only_its_own_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    installation = Installation()
+    for name in ("venv", "venv.old", "wheels"):
+        (installation.folder / name).mkdir(parents=True)
+        (installation.folder / name / "mine").write_text(name)
+    installation.lock()
+    notices = []
+    for build in ("first", "second"):
+        installation.begin(0)
+        (installation.folder / "installing" / "build").write_text(build)
+        notices += installation.activate(tmp_path, tmp_path)
+        installation.clean()
+    (kept,) = installation.folder.glob("venv.before-*")
+    assert [str(kept) in each for each in notices] == [True]
+    assert sorted(path.read_text() for path in installation.folder.glob("*/mine")) == ["venv", "venv.old", "wheels"]
+    assert (installation.current / "build").read_text() == "second"

@@ -24,6 +24,7 @@ from storage.index.index_entries import (
     DeleteVersion,
     Expire,
     Expiry,
+    ImportVersion,
     MakeBucket,
     Past,
     PutObject,
@@ -39,9 +40,11 @@ from storage.index.index_entries import (
     Versioning,
 )
 from storage.index.index_expiry import is_due, wrong_expiry
+from storage.index.index_imports import IMPORTED
 from storage.index.index_objects import Page
 from storage.index.index_rules import (
     BUCKET_NAME,
+    IMPORTED_NUMBER_MAX,
     PART,
     WEIGHT_MAX,
     another_by_now,
@@ -79,6 +82,7 @@ class BucketSnapshot:
     versioning: Versioning
     expiry: tuple[Expiry, ...]
     reached_ms: int
+    version_offset: int | None
     numbers: tuple[int, ...]  # of all versions of all keys, by key
     pasts: tuple[bytes, ...]  # what they are, as `INDEX` writes it
 
@@ -102,7 +106,11 @@ class Bucket:
     versioning: Versioning = Versioning.NEVER
     expiry: tuple[Expiry, ...] = ()
     reached_ms: int = 0
+    version_offset: int | None = None  # None until a numbered version is imported
     size_bytes: int = 0  # of all versions' contents
+
+    def next_version(self, index: int) -> int:
+        return version_number(self.versioning, (self.version_offset or 0) + index)
 
     @property
     def old_versions(self) -> int:
@@ -178,6 +186,8 @@ class IndexModel:
                 return self._restore(change, context)
             case ResealObject() | ResealVersion():
                 return self._reseal(change)
+            case ImportVersion():
+                return self._import(change)
         return refused("unreadable", f"a {type(change).__name__} changes nothing")
 
     def snapshot(self, at: int) -> bytes:
@@ -200,6 +210,7 @@ class IndexModel:
                 versioning=record.versioning,
                 expiry=record.expiry,
                 reached_ms=record.reached_ms,
+                version_offset=record.version_offset,
             )
             for number, packed in zip(record.numbers, record.pasts, strict=True):
                 past: Past = INDEX.decode(packed)
@@ -298,6 +309,31 @@ class IndexModel:
             return was_removed(change.key)
         return self._add(bucket, replace(past, modified_ms=max(context.time_ms, bucket.reached_ms)), context)
 
+    def _import(self, change: ImportVersion) -> Result:
+        bucket, key, number = self._buckets.get(change.bucket), change.key, change.version
+        if bucket is None or bucket.bucket_id != change.bucket_id:
+            return no_bucket(change.bucket)
+        lowest = int(change.content is None)
+        if not lowest <= number <= IMPORTED_NUMBER_MAX:
+            return usage("cannot import this version", f"its number must be {lowest} to {IMPORTED_NUMBER_MAX}")
+        if why := wrong_key(key):
+            return usage("cannot import this version", why)
+        pasts = dict(bucket.pasts.get(key, ()))
+        if number in pasts or (is_nameless(number) and any(map(is_nameless, pasts))):
+            return done()
+        pasts[number] = (
+            DeleteMarker(key, change.modified_ms)
+            if change.content is None
+            else StoredObject(key, change.etag, change.content_type, change.fields, change.content, change.modified_ms)
+        )
+        if self._weight + weight_of(pasts[number]) > self._weight_max:
+            return too_many(self._weight_max)
+        if number:
+            bucket.versioning = Versioning.OFF if bucket.versioning is Versioning.NEVER else bucket.versioning
+            bucket.version_offset = max(bucket.version_offset or 0, number // 2)
+        self._write(bucket, key, tuple(sorted(pasts.items())))
+        return done(IMPORTED)
+
     def _add(self, bucket: Bucket, stored: StoredObject, context: Context) -> Result:
         kept, gone = self._kept(bucket, stored.key)
         if is_over_quota(bucket.quota_bytes, bucket.size_bytes, gone, stored.content.size_bytes):
@@ -305,7 +341,7 @@ class IndexModel:
         grown = weight_of(stored) - weight_of(gone)
         if grown > 0 and self._weight + grown > self._weight_max:
             return too_many(self._weight_max)
-        self._write(bucket, stored.key, (*kept, (version_number(bucket.versioning, context.index), stored)))
+        self._write(bucket, stored.key, (*kept, (bucket.next_version(context.index), stored)))
         return done(stored.etag)
 
     def _kept(self, bucket: Bucket, key: str) -> tuple[Pasts, Past | None]:
@@ -342,7 +378,7 @@ class IndexModel:
         kept, _ = self._kept(bucket, change.key)
         if bucket.versioning is not Versioning.NEVER:
             marker = DeleteMarker(change.key, max(context.time_ms, bucket.reached_ms))
-            kept = (*kept, (version_number(bucket.versioning, context.index), marker))
+            kept = (*kept, (bucket.next_version(context.index), marker))
         self._write(bucket, change.key, kept)
         return done()
 
@@ -378,6 +414,7 @@ def _told(bucket: Bucket) -> BucketSnapshot:
         bucket.versioning,
         bucket.expiry,
         bucket.reached_ms,
+        bucket.version_offset,
         tuple(number for number, _ in told),
         tuple(INDEX.encode(past) for _, past in told),
     )

@@ -28,6 +28,8 @@ from storage.index.index_entries import (
     DeleteVersion,
     Expire,
     Expiry,
+    ImportedSettings,
+    ImportVersion,
     MakeBucket,
     RemoveBucket,
     ResealObject,
@@ -101,10 +103,9 @@ class Both:
             assert (found.bucket_id, found.created_ms) == (bucket.bucket_id, bucket.created_ms)
             assert (found.objects, found.size_bytes) == (len(bucket.objects), bucket.size_bytes)
             assert found.quota_bytes == bucket.quota_bytes
-            assert (found.settings, found.old_versions) == (
-                BucketSettings(bucket.versioning, bucket.expiry, bucket.reached_ms),
-                bucket.old_versions,
-            )
+            common, offset = (bucket.versioning, bucket.expiry, bucket.reached_ms), bucket.version_offset
+            assert found.settings == (BucketSettings(*common) if offset is None else ImportedSettings(*common, offset))
+            assert found.old_versions == bucket.old_versions
             pasts = [each.past for each in bucket.versions()]
             generations = Counter(past.content.generation for past in pasts if isinstance(past, StoredObject))
             assert dict(found.sealed) == generations
@@ -194,6 +195,13 @@ class SideBySide(RuleBasedStateMachine):
     @rule(name=BUCKETS, data=st.data())
     def restore_version(self, name: str, data: st.DataObject) -> None:
         self.both.run(FILES.encode(RestoreVersion(name, *self.a_version(name, data))))
+
+    @rule(name=BUCKETS, bucket_id=IDS, number=st.integers(-1, 120), is_marker=st.booleans(), data=st.data())
+    def import_version(self, name: str, bucket_id: str, number: int, is_marker: bool, data: st.DataObject) -> None:
+        key, known = self.a_version(name, data)
+        content = None if is_marker else put(key, "1").content
+        number = data.draw(st.sampled_from([number, number, known]))
+        self.both.run(FILES.encode(ImportVersion(name, bucket_id, key, number, 5, "1", "", (), content)))
 
     @rule(name=BUCKETS, bucket_id=IDS, generation=GENERATIONS, data=st.data())
     def reseal_version(self, name: str, bucket_id: str, generation: int, data: st.DataObject) -> None:

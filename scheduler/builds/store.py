@@ -93,8 +93,24 @@ def venv_is_ready(venv: Path) -> bool:
     status = venv.stat()
     if status.st_uid != os.getuid() or not status.st_mode & stat.S_IROTH:  # as after `chmod -R go-rw`
         return False
+    if _was_moved(venv):
+        return False
     os.utime(venv)
     return True
+
+
+def _was_moved(venv: Path) -> bool:
+    """Check whether an environment was made under another state directory, which its scripts' `#!` lines still name."""
+    try:  # an install script may have replaced the file with a link or a pipe
+        descriptor = os.open(venv / "pyvenv.cfg", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            lines = os.fsdecode(os.read(descriptor, 16384)).splitlines()
+        finally:
+            os.close(descriptor)
+    except OSError:
+        return False
+    command = next((line for line in lines if line.startswith("command = ")), "")
+    return command.endswith(f"/{venv.name}") and not command.endswith(f" {os.path.normpath(venv.absolute())}")
 
 
 def usable_build(folder: Path, folders: RunnerFolders, interpreter: Path) -> Built | None:

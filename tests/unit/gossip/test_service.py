@@ -16,7 +16,7 @@ from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLe
 from gossip.link_packets import LINK_PACKET, LINK_PACKETS_LEVEL
 from gossip.members import MemberState
 from gossip.outbox import Exchange, Send
-from gossip.profiles import LOCAL
+from gossip.profiles import LOCAL, Profile
 from gossip.record import first_version
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
@@ -68,7 +68,13 @@ class Gossiper:
 
 @asynccontextmanager
 async def gossiping(
-    folder: Path, count: int, *, exchanges_max: int = EXCHANGES_MAX, level: int = 1, address: str = ""
+    folder: Path,
+    count: int,
+    *,
+    exchanges_max: int = EXCHANGES_MAX,
+    level: int = 1,
+    address: str = "",
+    profile: Profile = QUICK,
 ) -> AsyncIterator[list[Gossiper]]:
     """Run nodes at this feature level. With `address`, they all announce it in place of their own."""
     nodes = make_nodes(folder, count)
@@ -80,7 +86,7 @@ async def gossiping(
         wall = WallClock()
         node.peers._hello = lambda node=node: replace(node.hello(), feature_level=level)  # type: ignore[misc]
         gossip = Gossip(
-            GossipConfig(address or f"127.0.0.1:{udp.getsockname()[1]}", QUICK, exchanges_max=exchanges_max),
+            GossipConfig(address or f"127.0.0.1:{udp.getsockname()[1]}", profile, exchanges_max=exchanges_max),
             node.identity,
             boot_counter=1,
             boot_nonce=node.boot_nonce,
@@ -196,7 +202,8 @@ async def test_leaving_is_told_before_leave_returns(tmp_path: Path) -> None:
 
 async def test_members_under_different_keys_still_meet_over_links(tmp_path: Path) -> None:
     """A key that has not reached everybody yet must not look like deaths."""
-    async with gossiping(tmp_path, 3) as gossipers:
+    # As in the real profiles, a stall of this process must be noticed before it outlasts a suspicion.
+    async with gossiping(tmp_path, 3, profile=replace(QUICK, lag_s=0.1)) as gossipers:
         await all_alive(gossipers)
         odd = gossipers[0]
         odd.gossip.set_keyring(KeyRing((GossipKey(9, b"o" * 32),)))

@@ -47,6 +47,7 @@ class Call:
     until: str = ""
     fields: str = ""
     missing: int = 0  # bytes of the body that are announced and never sent
+    is_local: bool = False  # served only on the unix socket
 
 
 def lasting(bundle: str) -> list[Call]:
@@ -60,6 +61,7 @@ def lasting(bundle: str) -> list[Call]:
         Call("GET", "/v1/apps/listener/logs?follow=1", until="started"),
         Call("GET", "/v1/nodes/n1/leaving", until='"empty"'),
         Call("GET", "/v1/files/check", until='"done"'),
+        Call("GET", "/v1/backup/state?section=apps", until='"kind"', is_local=True),
         Call("POST", "/v1/apps/listener/exec", command, until="begun"),
         Call("POST", "/v1/apps/listener/restart", until="restart"),
         Call("POST", "/v1/apps", deploy, until="the source"),
@@ -120,7 +122,9 @@ def hang_up(node: Daemon, token: str, call: Call, *, rudely: bool) -> None:
     head = f"{call.method} {call.path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n{call.fields}"
     if call.body:
         head += f"Content-Length: {len(call.body) + call.missing}\r\n"
-    with socket.create_connection((host, int(port)), timeout=30) as caller:
+    with socket.socket(socket.AF_UNIX if call.is_local else socket.AF_INET) as caller:
+        caller.settimeout(30)
+        caller.connect(str(Home(node.home).socket) if call.is_local else (host, int(port)))
         if rudely:
             caller.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         caller.sendall(f"{head}\r\n{call.body}".encode())

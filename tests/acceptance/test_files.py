@@ -102,6 +102,13 @@ def test_a_folder_survives_a_holder_and_is_whole_again(mesh: Cluster, tmp_path: 
 @pytest.mark.soak
 def test_a_node_that_was_drained_takes_nothing_with_it(mesh: Cluster, tmp_path: Path) -> None:
     *staying, leaving = nodes = mesh.start(4)
+
+    def is_laid_out() -> bool:
+        status = nodes[0].client.get("/v1/files")
+        return len(status["holders"]) == len(nodes) and not status["moving"]
+
+    # A drain waits for only two copies of a chunk that a node stores in place of its holders.
+    wait_until("each node holds partitions", is_laid_out)
     source = make_folder(tmp_path / "mine")
     assert nodes[0].run("storage", "upload", str(source)).status == 0
     wait_until("three copies of each", lambda: pieces(nodes) == 3 * CHUNKS)

@@ -264,16 +264,16 @@ def test_chromium_follows_the_commands_local_redirect(blank_page, mesh):
 def test_over_tls_a_sign_in_continues_at_a_node_that_joined_after_the_page_loaded(browser, own_mesh):
     if not is_apart():
         pytest.skip("listening beyond loopback needs a network namespace; run pytest as root with -n")
-    first = own_mesh.add("--listen", f"{ADDRESS}:6710", "--http", "0.0.0.0:6790")
+    first = own_mesh.add("--listen", f"{ADDRESS}:6710", "--http", "0.0.0.0:6880")
     assert "SHA-256 fingerprint" in first.run("dashboard", "--print").err
     with new_page(browser, ignore_https_errors=True) as page:
         frames = []
         page.on("websocket", lambda socket: socket.on("framereceived", lambda frame: frames.append(frame)))
         sign_in(page, first)
-        assert page.url.startswith(f"https://{ADDRESS}:6790/")
-        own_mesh.add("--listen", f"{ADDRESS}:6711", "--http", "0.0.0.0:6791")
-        wait_until("the page has the new node's address", lambda: has_heard(page, frames, ":6791"))
-        with page.expect_response(f"https://{ADDRESS}:6791/v1/sign-in/renew") as renewal:
+        assert page.url.startswith(f"https://{ADDRESS}:6880/")
+        own_mesh.add("--listen", f"{ADDRESS}:6711", "--http", "0.0.0.0:6881")
+        wait_until("the page has the new node's address", lambda: has_heard(page, frames, ":6881"))
+        with page.expect_response(f"https://{ADDRESS}:6881/v1/sign-in/renew") as renewal:
             first.kill_daemon()
         assert renewal.value.ok
         expect_live(page)

@@ -10,6 +10,7 @@ create table hidden.sale (id int8 generated always as identity, shop int referen
 create table "Odd One" ("A" int); create index by_day on hidden.sale (day desc, shop) where shop > 1;
 create view cheap as select shop.id from shop where shop.id > 5;
 create sequence counter; create sequence little minvalue 1 maxvalue 3 cycle;
+create type mood as enum ('sad', 'ok', 'happy');
 grant select on shop to reader; grant update (price), insert on shop to writer; grant usage on counter to writer;
 comment on table shop is 'all shops'; comment on column shop.name is 'over the door'
 """
@@ -42,6 +43,7 @@ POOLS = {
     "setting": _texts("application_name", "lock_timeout", "my.own", "LOCK_TIMEOUT", "none"),
     "value": _texts("60000", "5min", "word"),
     "number": ("0", "1", "2", "3", "-1", "24", "null::int"),
+    "mood": ("'sad'::mood", "'ok'::mood", "'happy'::mood", "null::mood"),
     "truth": ("true", "false", "null::bool"),
     "any": ("1", "1.5", "'a'::text", "null::date", "array[1]", "true", "1::int8"),
     "record": _texts('{"a": 1, "b": "x"}', '{"b": [1]}', '{"a": "x"}', '[{"a": 2}, {}]', "[]", "[1]", "3"),
@@ -100,9 +102,12 @@ pg_timezone_names  * from $() limit 0
 pg_options_to_table  * from $(array['a=1', 'b<=2=3>'])
 jsonb?_to_record(set)?  * from $({record}::@) as t (a int, b text)
 ntile  $({number}) over (order by n) from generate_series(1, 7) n
+enum_(first|last)  $({mood})::text
+enum_range  $({mood}<, {mood}>)::text
+xidn?eqint4  $('<2>3'::xid, {number})
 row_to_json  $(row({any}, {any})<, {truth}>)
 now|\w+n_timestamp|(clock|statement)_timestamp|timeofday|random|gen_random_uuid  pg_typeof($()), $() is null
-version|pg_backend_pid|pg_jit_available  pg_typeof($()), $() is null
+version|pg_backend_pid|pg_jit_available|txid_current|pg_current_xact_id  pg_typeof($()), $() is null
 """
 """Names, and what stands behind SELECT: $ is the function, @ its first word, <…> may be left out. Of what differs from
 server to server, or each time, no more is compared than its type, its errors, and whether it is NULL."""

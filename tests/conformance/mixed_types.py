@@ -54,6 +54,7 @@ FAMILIES: dict[str, dict[str, tuple[str, ...]]] = {
 
 REFUSED = (
     "storing trailing spaces",
+    "which references a char(n) column",
     "a foreign key between",
     "RANGE with an offset",
     "this WHERE clause in a partial unique index",

@@ -358,6 +358,8 @@ class Run:
         for is_last in (False, True):
             for _ in range(2):
                 self._round()
+            for holder in HOLDERS:  # the last round may have dropped an unused shard, which outdates the reports
+                self._poll(holder)
             current, assignments = self._map, []
             for shard in self._shards():
                 lacking = {one.id for one in self._copied() if shard in one.lacking}

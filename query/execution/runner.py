@@ -20,7 +20,7 @@ from query.errors import SqlError
 from query.execution.replay import Replay
 from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
-from query.execution.turns import Aside, Turns
+from query.execution.turns import Aside, Turns, release_frames
 from query.shards.reading.errors import SnapshotTooOld
 from query.spill.rows import Pace
 
@@ -284,6 +284,7 @@ class Runner:
         try:
             return await self._in_thread(partial(translated, job))
         except apsw.InterruptError as error:
+            release_frames(error)
             raise self._ended() from error
         finally:
             self._ends, self._is_aside = NEVER, False

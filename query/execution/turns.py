@@ -12,8 +12,9 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from types import FrameType
 from typing import TypeVar
 
@@ -113,6 +114,22 @@ def _is_importing(frame: FrameType | None) -> bool:
     return False
 
 
+class _Current(threading.local):
+    aside: Aside | None = None  # the one that last ran a job in this thread
+
+
+_current = _Current()
+
+
+def uninterrupted() -> AbstractContextManager[None]:
+    """Postpone `Aside.end` until the block is over. The block must be short.
+
+    `Future`, `Condition` and `Event` acquire their locks in Python code. An asynchronous exception there leaves the
+    lock held, and the next thread that needs it blocks forever. A job must use them only inside this block.
+    """
+    return nullcontext() if _current.aside is None else _current.aside.postponing()
+
+
 class Aside:
     """A job in a thread, one after the other; `end` is for any other thread."""
 
@@ -135,6 +152,7 @@ class Aside:
         """
         thread, began = threading.get_ident(), time.thread_time()
         lower_priority()
+        _current.aside = self
         with self._lock:
             if self._is_ended:
                 raise apsw.InterruptError("it was ended before it began")
@@ -150,6 +168,22 @@ class Aside:
                 _spare_the_next()
             self.used_s = time.thread_time() - began
 
+    @contextmanager
+    def postponing(self) -> Iterator[None]:
+        """See `uninterrupted`. An exception that `end` has already sent is raised before the block begins."""
+        thread = threading.get_ident()
+        with self._lock:
+            if is_outermost := self._thread == thread:
+                self._thread = 0
+        try:
+            yield
+        finally:
+            if is_outermost:
+                with self._lock:
+                    if self._is_ended:
+                        raise apsw.InterruptError("it was ended")
+                    self._thread = thread
+
     def _is_left(self) -> bool:
         """The thread is free from now on; returns whether the job was ended meanwhile."""
         with self._lock:
@@ -163,6 +197,18 @@ class Aside:
             if self._thread:
                 _raise(self._thread)
                 self._thread = 0
+
+
+def release_frames(interrupt: BaseException) -> None:
+    """Free the local variables of an interrupted job.
+
+    The job may have opened a cursor that no `with` block had taken yet. The traceback would keep that cursor, and
+    the cursor would keep the connection on its old snapshot until the next garbage collection.
+    """
+    error: BaseException | None = interrupt
+    while error is not None:
+        traceback.clear_frames(error.__traceback__)
+        error = error.__context__
 
 
 def lower_priority() -> None:

@@ -124,7 +124,8 @@ def _partial_results(
         return RunFragment(os.urandom(16), scope, plan.encoded, arguments.packed, own, session)
 
     usual = connection.shards.router
-    with closing(FragmentHolders(usual.holders)) as holders:
+    holders = FragmentHolders(usual.holders)
+    with closing(holders), closing(holders):  # a job is interrupted only once, but that may skip one `close`
         router = _FragmentRouter(holders, usual.check, usual.newest)
         call = Call(router, snapshot, shards, request)
         buffered = plan.fragment.over(f"SELECT * FROM store.t{snapshot.table}")

@@ -219,9 +219,11 @@ async def test_a_holder_stops_a_fragment_that_nobody_waits_for(
 
     def recorded(*arguments: object) -> object:
         started.set()
-        outcomes.append(compute(*arguments))  # type: ignore[arg-type]
-        has_ended.set()
-        return outcomes[-1]
+        try:
+            outcomes.append(compute(*arguments))  # type: ignore[arg-type]
+            return outcomes[-1]
+        finally:
+            has_ended.set()
 
     async def cancel_once_started() -> None:
         await trio.to_thread.run_sync(started.wait, abandon_on_cancel=True)
@@ -244,7 +246,7 @@ async def test_a_holder_stops_a_fragment_that_nobody_waits_for(
             for job in service._fragments._jobs.values():  # type: ignore[union-attr]
                 job.expires = 0.0
             assert not service.is_busy
-        await trio.to_thread.run_sync(has_ended.wait)
+        await trio.to_thread.run_sync(has_ended.wait, abandon_on_cancel=True)
         assert outcomes[0] == serving._stopped()
         await pair.rows("RESET statement_timeout")
         await pair.compare("SELECT count(*) FROM {t}")

@@ -10,8 +10,10 @@ NODE_STAMP := dashboard/node_modules/.ready
 OIDC_STAMP := tests/providers/oidc/node_modules/.ready
 SEEDS ?= 100
 PYTEST := $(BIN)/python -m pytest
+# A test's deadline cannot end a blocked thread or a fixture. After this long, pytest prints all stacks and fails the run.
+HANG := -o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true --max-worker-restart 0
 # Each worker has a network namespace of its own, which the sandbox tests need. tests/tiers.py defines the tiers.
-PARALLEL := $(PYTEST) -n 4 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 15
+PARALLEL := $(PYTEST) -n 4 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 15 $(HANG)
 # Without cached bytecode, every worker and every child process compiles the tests again.
 unexport PYTHONDONTWRITEBYTECODE
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage

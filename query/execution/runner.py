@@ -20,7 +20,7 @@ from query.errors import SqlError
 from query.execution.replay import Replay
 from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
-from query.execution.turns import Aside, Turns, release_frames
+from query.execution.turns import Aside, Turns, release_frames, uninterrupted
 from query.shards.reading.errors import SnapshotTooOld
 from query.spill.rows import Pace
 
@@ -142,7 +142,8 @@ class Runner:
         """Have a job wait. On the loop nobody may: it begins anew in a thread."""
         if self._until != NEVER:
             raise apsw.InterruptError("it has to wait")
-        trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
+        with uninterrupted():
+            trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
         if self._is_cancelled or time.monotonic() >= self._ends:
             raise apsw.InterruptError("it was cancelled")
 

@@ -122,10 +122,10 @@ _current = _Current()
 
 
 def uninterrupted() -> AbstractContextManager[None]:
-    """Postpone `Aside.end` until the block is over. The block must be short.
+    """Postpone `Aside.end` until the block is over. The block must be short, or watch for a cancel itself.
 
-    `Future`, `Condition` and `Event` acquire their locks in Python code. An asynchronous exception there leaves the
-    lock held, and the next thread that needs it blocks forever. A job must use them only inside this block.
+    A job must use `Future`, `Condition`, `Event` and `trio.from_thread` only inside this block. An asynchronous
+    exception can leave the lock of the first three held, and the task that waits for the thread asleep forever.
     """
     return nullcontext() if _current.aside is None else _current.aside.postponing()
 

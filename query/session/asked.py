@@ -12,6 +12,7 @@ from query.backend import Standing
 from query.context.cursor import Cursor
 from query.context.function_context import Activity, LockRow
 from query.errors import SqlError
+from query.execution.turns import uninterrupted
 from query.locking.advisory.messages import Lock
 from query.prepared import Prepared, Row
 from query.session import advisory, setting, sizes
@@ -168,4 +169,5 @@ def _on_the_loop(act: Callable[[], None]) -> None:
     if in_trio_run():
         act()
     else:
-        trio.from_thread.run_sync(act)
+        with uninterrupted():
+            trio.from_thread.run_sync(act)

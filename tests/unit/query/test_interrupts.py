@@ -60,7 +60,12 @@ def _no_garbage_collection() -> Iterator[None]:
 
 @pytest.mark.usefixtures("_no_garbage_collection")
 @pytest.mark.parametrize(
-    "query", ["SELECT sum(n) FROM spread", "SELECT sum(n::float8) FROM spread"], ids=["pushed down", "streamed"]
+    "query",
+    [
+        pytest.param("SELECT sum(n) FROM spread", id="pushed down"),
+        pytest.param("SELECT sum(n::float8) FROM spread", id="streamed"),
+        pytest.param("SELECT sum(n) FROM spread WHERE id = 1 AND pg_sleep(0.001) IS NOT NULL", id="sleeping"),
+    ],
 )
 async def test_an_interrupted_sharded_query_leaves_the_session_usable_and_current(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: str

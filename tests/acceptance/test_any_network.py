@@ -82,11 +82,14 @@ def test_every_pair_connects_by_the_best_transport(mesh):
 
 
 def test_the_commands_show_the_transport_and_why_it_is_not_better(mesh):
+    def lists_the_links():
+        rows = {line.split()[0]: line for line in mesh.run("office", "nodes", "list").splitlines()}
+        assert mesh.edge.url in rows["gateway"] and "websocket, " in rows["gateway"], rows
+        assert "relay via gateway, " in rows["home-a"] and rows["home-a"].endswith(" ms"), rows
+        return "indirect" not in "".join(rows.values())
+
     wait_until("a relayed link", lambda: mesh.transports().get(("home-a", "office")) == "relay")
-    rows = {line.split()[0]: line for line in mesh.run("office", "nodes", "list").splitlines()}
-    assert mesh.edge.url in rows["gateway"] and "websocket, " in rows["gateway"]
-    assert "relay via gateway, " in rows["home-a"] and rows["home-a"].endswith(" ms")
-    assert "indirect" not in "".join(rows.values())
+    wait_until("the links are listed with their first round-trip times", lists_the_links)
     why = mesh.run("office", "nodes", "why", "home-a")
     assert "relay via gateway" in why and "no tcp from office" in why and "no webrtc from" in why
     unused = mesh.nodes["office"].client.get("/v1/nodes/gateway/why")["unused"]

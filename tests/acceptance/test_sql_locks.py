@@ -12,7 +12,7 @@ from bench.meshes import scratch
 from tests.acceptance.test_sql_promises import DONE, needs_programs, told, value
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import open_branches, pgbench, unbalanced
-from tests.e2e.teller import connect
+from tests.e2e.teller import Connection, connect
 
 ADD = "UPDATE counts SET n = n + 1"
 ROWS = 5000
@@ -33,6 +33,11 @@ def mesh() -> Iterator[Cluster]:
 def leader_first(mesh: Cluster) -> list[Daemon]:
     leader = mesh.leader()
     return sorted((node for node in mesh.nodes if node.pid is not None), key=lambda node: node is not leader)
+
+
+def succeed(client: Connection, text: str) -> None:
+    """Fail by an assertion, because `in_one_term` does not recognise the SQL errors that an election causes."""
+    assert told(client, text) == DONE, text
 
 
 def waiting(node: Daemon, text: str) -> Future[str]:
@@ -80,7 +85,7 @@ def test_a_statement_alone_waits_for_another_node(mesh: Cluster, first: str, sec
 def wait_for_commit(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
     *_, one, other = leader_first(mesh)
     with closing(connect(one)) as holder:
-        holder.execute("DELETE FROM counts WHERE id = 'new'")  # of an earlier attempt
+        succeed(holder, "DELETE FROM counts WHERE id = 'new'")  # of an earlier attempt
         assert [told(holder, "BEGIN"), told(holder, first)] == [DONE, DONE]
         answer = waiting(other, second)
         assert [told(holder, "COMMIT"), answer.result(WAIT_S)] == [DONE, sqlstate]
@@ -90,12 +95,12 @@ def test_all_nodes_have_their_locks_under_one_tenure(mesh: Cluster) -> None:
     def run() -> None:
         for node in mesh.nodes:
             with closing(connect(node)) as holder:
-                holder.execute("CREATE TABLE IF NOT EXISTS children (id text REFERENCES counts)")
-                holder.execute("BEGIN; SELECT FROM counts WHERE id = '3' FOR UPDATE")
+                succeed(holder, "CREATE TABLE IF NOT EXISTS children (id text REFERENCES counts)")
+                succeed(holder, "BEGIN; SELECT FROM counts WHERE id = '3' FOR UPDATE")
                 for other in mesh.nodes:
                     with connect(other) as client:
-                        client.execute("INSERT INTO children VALUES ('4')")
-                        client.execute("INSERT INTO children SELECT id FROM counts WHERE length(id) = 4")
+                        succeed(client, "INSERT INTO children VALUES ('4')")
+                        succeed(client, "INSERT INTO children SELECT id FROM counts WHERE length(id) = 4")
                 assert told(holder, "INSERT INTO children VALUES ('3'); COMMIT") == DONE
 
     mesh.in_one_term(run)
@@ -126,11 +131,12 @@ def test_a_long_text_that_is_prepared_waits_for_who_retypes_its_table(mesh: Clus
 
     def run() -> None:
         leader, follower, *_ = leader_first(mesh)
-        with connect(leader) as altering, connect(follower) as other:
-            other.execute("DROP TABLE IF EXISTS days; CREATE TABLE days (day date); SET lock_timeout = 100")
-            with altering.transaction():
-                altering.execute("ALTER TABLE days ALTER day TYPE timestamp")
-                assert b"lock timeout" in other.pgconn.prepare(b"long", text).error_message
+        with closing(connect(leader)) as altering, connect(follower) as other:
+            succeed(other, "DROP TABLE IF EXISTS days; CREATE TABLE days (day date)")
+            other.execute("SET lock_timeout = 100")
+            succeed(altering, "BEGIN; ALTER TABLE days ALTER day TYPE timestamp")
+            assert b"lock timeout" in other.pgconn.prepare(b"long", text).error_message
+            succeed(altering, "COMMIT")
             other.execute("RESET lock_timeout")
             other.pgconn.prepare(b"long", text)
             other.pgconn.exec_prepared(b"long", [b"2020-01-02 10:00"])

@@ -96,9 +96,13 @@ def test_a_query_returns_every_metric_and_groups_by_label(mesh: Cluster) -> None
         }
 
     wait_until("every metric has a value", all_measured)
-    by_code = query(first, name="requests_per_second", app="web", node="n2", by="code", since="5m")
-    assert any(by_code["requests_per_second", "2xx"])
-    assert any(by_code["requests_per_second", "4xx"])
+
+    def codes() -> set[str]:
+        found = query(first, name="requests_per_second", app="web", node="n2", by="code", since="5m")
+        return {key[1] for key, values in found.items() if any(values)}
+
+    # A query misses the row that a node is writing at that moment.
+    wait_until("both requests are in the history", lambda: codes() >= {"2xx", "4xx"})
 
     def memory_by_node() -> dict[str, float | None]:
         found = query(first, name="app_memory_bytes", by="node,app,replica", current=1)
@@ -215,12 +219,17 @@ def test_top_prints_one_snapshot_into_a_pipe_and_works_remotely(mesh: Cluster, t
 
     assert second.get("web")[0] == 200
     remote = {"FREECLOUD_NODE": f"http://{first.addresses['http']}", "FREECLOUD_TOKEN": token}
-    done = freecloud("top", "--json", extra=remote)
-    assert not misfits_printed("top", done.out)
-    top = done.json
+
+    def snapshot() -> str:
+        printed = freecloud("top", "--json", extra=remote).out
+        return printed if json.loads(printed)["has_quorum"] else ""
+
+    printed = wait_until("a snapshot outside an election", snapshot)
+    assert not misfits_printed("top", printed)
+    top = json.loads(printed)
     (app,) = top["apps"]
     assert app["memory_bytes"] == sum(replica["memory_bytes"] for replica in app["replicas"]) > 0
-    assert (top["has_quorum"], top["silent"]) == (True, [])
+    assert top["silent"] == []
 
 
 def test_top_refreshes_on_a_terminal_until_q(mesh: Cluster) -> None:

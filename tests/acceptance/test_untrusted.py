@@ -80,7 +80,8 @@ def test_it_joins_comes_back_and_goes_and_has_no_part_in_the_mesh(mesh: Cluster)
     assert not [path for part in (home.log, home.snapshots, home.parts) for path in part.iterdir()]
     assert guest.listens() == {("tcp", int(guest.addresses["mesh"].rpartition(":")[2]))}
     assert "untrusted" in guest.run("status").err
-    assert "is connected to 2 trusted nodes" in guest.run("doctor").out
+    # A node may have seen it through the other one, before it has a link of its own.
+    wait_until("it has both links", lambda: "is connected to 2 trusted nodes" in guest.run("doctor").out)
     refused = guest.run("nodes", "list")
     assert (refused.status, "use a trusted node" in refused.err) == (4, True), refused
 

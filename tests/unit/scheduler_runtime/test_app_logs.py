@@ -65,8 +65,7 @@ async def test_a_node_that_cannot_be_reached_is_named(tmp_path: Path) -> None:
     async with running([one, two]):
         two.stop()
         request = LogsRequest("web", "", 100, follow=False)
-        deadline = trio.current_time() + 1
-        async with logs.gather(request, (one.id, two.id), deadline=deadline) as answers:
+        async with logs.gather(request, (one.id, two.id), deadline=soon()) as answers:
             pieces = [piece async for piece in answers]
     assert [piece.node_id for piece in pieces if piece.error is not None] == [two.id]
     assert [piece.node_id for piece in pieces if piece.lines is not None] == [one.id]

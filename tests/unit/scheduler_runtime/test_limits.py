@@ -182,7 +182,7 @@ async def test_an_app_over_its_share_of_the_processor_gives_way_until_it_has_mad
     await _until(lambda: (group / "cpu.idle").read_text() == "1\n")
     (launch.work / "enough").touch()
     await _until(lambda: (group / "cpu.idle").read_text() == "0\n")
-    assert (group / weight).read_text() == share
+    await _until(lambda: (group / weight).read_text() == share)  # the shim writes it after cpu.idle
     await run.stop(0)
 
 

@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import stat
+import subprocess
 import sys
 import time
 from contextlib import suppress
@@ -66,11 +67,13 @@ async def test_an_app_survives_kill_9_of_its_daemon_and_is_adopted_under_the_sam
 ) -> None:
     async with open_beacon() as beacon, trio.open_nursery() as nursery:
         daemon = await nursery.start(
-            partial(trio.run_process, check=False, cwd=Path(__file__).parents[3]),
+            partial(trio.run_process, check=False, cwd=Path(__file__).parents[3], stdout=subprocess.PIPE),
             [sys.executable, "-c", STAND_IN, str(tmp_path), str(beacon.port)],
         )
         caller = await beacon.caller()
         pid = (await caller.hear())["pid"]
+        async with daemon.stdout:  # the app can speak before its shim has told the daemon that it is ready
+            assert (await daemon.stdout.receive_some()).startswith(b"started")
         os.kill(daemon.pid, signal.SIGKILL)
         await daemon.wait()
 
@@ -92,20 +95,21 @@ async def test_an_app_ends_when_no_daemon_renews_it(tmp_path: Path, runtime: Pro
 async def test_renewals_keep_an_app_alive_and_a_late_one_revives_nothing(
     tmp_path: Path, runtime: ProcessRuntime
 ) -> None:
-    launch = launch_python(tmp_path, "import time; time.sleep(600)", renewal_limit_s=0.5, exclusive=True)
+    lease_s = 3.0  # it has to cover the start of the shim, and any stall between two renewals
+    launch = launch_python(tmp_path, "import time; time.sleep(600)", renewal_limit_s=lease_s, exclusive=True)
     run = await runtime.start(launch, deadline=soon())
-    until = time.monotonic() + 1.2
+    until = time.monotonic() + lease_s + 0.7
     while time.monotonic() < until:
         assert await run.renew(boottime())
         await trio.sleep(0.1)
     os.kill(run.facts.shim_pid, signal.SIGSTOP)  # the whole machine sleeps, as far as this shim can tell
-    await trio.sleep(0.6)
+    await trio.sleep(lease_s + 0.1)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run.renew, boottime())  # waits in the socket until the shim wakes
         await trio.testing.wait_all_tasks_blocked(0.05)
         os.kill(run.facts.shim_pid, signal.SIGCONT)
     ended = await run.wait_exit()
-    assert (ended.signal, ended.reason) == (signal.SIGKILL, "no contact with the daemon for 0.5 s")
+    assert (ended.signal, ended.reason) == (signal.SIGKILL, "no contact with the daemon for 3 s")
 
 
 async def test_an_exclusive_lease_counts_from_when_the_leader_was_heard(
@@ -149,15 +153,14 @@ async def test_stop_kills_grandchildren_that_left_the_session_and_ignore_sigterm
     tmp_path: Path, runtime: ProcessRuntime
 ) -> None:
     code = """
+signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the children inherit it
 if os.fork() == 0:
     os.setsid()
     if os.fork() == 0:
         os.setsid()
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
         tell(pid=os.getpid())
         time.sleep(600)
     os._exit(0)
-signal.signal(signal.SIGTERM, signal.SIG_IGN)
 time.sleep(600)
 """
     async with open_beacon() as beacon:
@@ -172,11 +175,13 @@ time.sleep(600)
 
 async def test_what_an_app_leaves_behind_dies_with_it(tmp_path: Path, runtime: ProcessRuntime) -> None:
     code = """
+reader, writer = os.pipe()
 if os.fork() == 0:
     os.setsid()
     tell(pid=os.getpid())
+    os.write(writer, b".")
     time.sleep(600)
-time.sleep(0.2)
+os.read(reader, 1)
 """
     async with open_beacon() as beacon:
         run = await runtime.start(launch_python(tmp_path, code, beacon=beacon), deadline=soon())
@@ -405,11 +410,11 @@ async def test_secrets_are_in_memory_and_gone_when_the_run_has_ended(tmp_path: P
     folder = tmp_path / "secrets"
     folder.mkdir()
     (folder / "KEY").write_text("hidden")
-    launch = launch_python(
-        tmp_path, "import os; print(os.environ['KEY'])", secrets_folder=folder, environment={"KEY": "hidden"}
-    )
+    code = "import os, time\nprint(os.environ['KEY'])\nwhile not os.path.exists('go'): time.sleep(0.02)"
+    launch = launch_python(tmp_path, code, secrets_folder=folder, environment={"KEY": "hidden"})
     run = await runtime.start(launch, deadline=soon())
     assert b"hidden" not in Path(f"/proc/{run.facts.shim_pid}/cmdline").read_bytes()
+    (launch.work / "go").touch()  # the shim ends with its app
     await run.wait_exit()
     assert not folder.exists()
     written = b"".join(path.read_bytes() for path in (tmp_path / "run").iterdir())

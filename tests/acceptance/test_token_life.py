@@ -36,9 +36,12 @@ def test_a_token_lives_as_long_as_was_said_wherever_it_is_made_and_asked_for(tmp
         ahead = Daemon("ahead", tmp_path / "mesh" / "ahead", environment=clock_from(clock))
         assert ahead.join(mesh.token()).status == 0
         mesh.nodes.append(ahead)
-        assert takes(ahead, new_token(leader, "30m"))
+        lasting = new_token(leader, "30m")
+        wait_until("the follower has the token", lambda: ahead.client.get("/v1/tokens")["tokens"])
+        assert takes(ahead, lasting)
         brief = new_token(ahead, "5s")
         assert takes(leader, brief)
         assert takes(ahead, brief)
         wait_until("its time is over", lambda: not takes(leader, brief), limit_s=20.0)
-        assert not takes(ahead, brief)
+        # A follower's copy of the leader's clock is late by the time that the leader's reply took.
+        wait_until("it is over at the follower", lambda: not takes(ahead, brief), limit_s=5.0)

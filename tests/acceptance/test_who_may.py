@@ -645,7 +645,8 @@ def test_who_was_removed_while_it_was_away_hears_of_it_from_any_member_and_remem
         late = down.run("up", "--detach")
         if late.status == 0:  # on a busy machine it hears of it when it serves already
             wait_until("it ended", lambda: down.pid is None)
-            assert "removed from the mesh" in Home(down.home).daemon_log.read_text()
+            log = Home(down.home).daemon_log  # it releases its home before it writes the reason
+            wait_until("it says why", lambda: "removed from the mesh" in log.read_text())
         else:
             assert (late.status, "removed from the mesh" in late.err, late.err.count("\n")) == (4, True, 1), late
         made.stop()

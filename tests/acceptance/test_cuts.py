@@ -88,8 +88,14 @@ def test_of_three_against_two_the_three_go_on_and_the_two_say_so(mesh: NetworkCl
     assert story(leader, majority[0])[-1]["by"] in {node.name for node in minority}
     mesh.heal()
     wait_until("all agree", lambda: agree(mesh.nodes))
-    assert kinds(majority[0], other)[-1] == "alive"
-    assert kinds(leader, majority[0])[-1] == "alive"
+    assert last_verdict(majority[0], other) == "alive"
+    assert last_verdict(leader, majority[0]) == "alive"
+
+
+def last_verdict(seer: Resident, node: Resident) -> str:
+    """The last change of state in a node's story. Lines about its links can follow at any time."""
+    about_links = {"link-closed", "datagrams-lost", "indirect", "direct"}
+    return [kind for kind in kinds(seer, node) if kind not in about_links][-1]
 
 
 def says_that_it_is_a_minority(node: Resident, minority: list[Resident], majority: list[Resident]) -> None:
@@ -209,7 +215,7 @@ def test_a_path_that_swallows_large_packets_passes_a_release(mesh: NetworkCluste
     assert done.status == 0, done.err
     assert done.err.count("again") == 0
     assert all("down" not in kinds(other, node, since=told[other.name]) for other in mesh.rest(node))
-    assert all(quorum(each)["has_quorum"] for each in mesh.nodes)
+    wait_until("all have a leader", lambda: all(quorum(each)["has_quorum"] for each in mesh.nodes))
     done = mesh.leader().run("apps", "remove", "large")
     assert done.status == 0, done.err
 
@@ -230,7 +236,7 @@ def test_a_daemon_that_stood_still_finds_back_and_says_what_it_was(mesh: Network
     finally:
         os.kill(pid, signal.SIGCONT)
     wait_until("all agree", lambda: agree(mesh.nodes))
-    assert kinds(leader, still)[-1] == "alive"
+    assert last_verdict(leader, still) == "alive"
     assert "stood-still" in kinds(still, still)
     assert "node.stood-still" in events(still)
 

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import Cluster, Done, cluster, wait_until
+from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.unit.scheduler_runtime.rungs import GROUPS
 
 OUT_OF_MEMORY = "killed: out of memory (limit 128Mi); raise resources.memory in app.yaml"
@@ -125,7 +125,7 @@ def failure(done: Done) -> tuple[str, str]:
 def test_a_missing_command_names_the_install_line_and_the_old_release_keeps_serving(site: Site) -> None:
     visitor = {"health": {"path": "/"}, "env": {"ALLOWED_HOST": "flask.localhost"}}
     assert site.deploy("flask", {"app.py": SERVER}, **visitor).status == 0
-    before = site.replicas("flask")[0]["id"]
+    before = wait_until("the other node knows the replica", lambda: site.replicas("flask"))[0]["id"]
     files = {"requirements.txt": "flask\ngunicorn\n", "Procfile": "web: gunicorn app:app\n"}
     first, log = failure(site.deploy("flask", files, command="gunicorn app:app"))
     assert "release 2 failed: command not found: gunicorn; add `install: requirements.txt` to app.yaml" in first
@@ -203,10 +203,13 @@ def test_running_out_of_memory_is_in_the_log_and_in_every_nodes_events(
     site: Site, slow: dict[str, Future[Done]]
 ) -> None:
     assert OUT_OF_MEMORY in failure(slow["hungry"].result())[1]
-    for node in site.mesh.nodes:
+
+    def has_event(node: Daemon) -> bool:
         events = [json.loads(line) for line in node.run("events", "--json").out.splitlines()]
         kills = [event["text"] for event in events if event["kind"] == "replica.out-of-memory"]
-        assert any(text.startswith("hungry-1 on ") and text.endswith(OUT_OF_MEMORY) for text in kills)
+        return any(text.startswith("hungry-1 on ") and text.endswith(OUT_OF_MEMORY) for text in kills)
+
+    wait_until("every node has the event", lambda: all(map(has_event, site.mesh.nodes)))
 
 
 @pytest.mark.skipif(not GROUPS.controls("memory"), reason="without control groups the whole run is killed")
@@ -227,6 +230,6 @@ def test_a_worker_has_no_port_is_restarted_and_stops_gracefully(site: Site, slow
     assert "working, PORT is None" in site.run("apps", "logs", "worker")
     site.run("apps", "exec", "worker", "--", "touch", "quit")
     wait_until("a second run", lambda: site.run("apps", "logs", "worker").count("working") == 2)
-    assert site.replicas("worker")[0]["restarts"] == 1
+    assert wait_until("the restart is reported", lambda: site.replicas("worker")[0]["restarts"]) == 1
     site.run("apps", "remove", "worker")
     wait_until("a graceful end", lambda: "finished the last job" in site.run("apps", "logs", "worker"))

@@ -21,7 +21,7 @@ LOW = {
     "handshakes_an_address": 1,
     "handshake_s": 1,
     "http_keep_alive_s": 1,
-    "http_answer_s": 1,
+    "http_answer_s": 5,  # it also limits the honest caller's app, which a busy machine may stall
     "websocket_idle_s": 1,
     "archive_entries": 10,
     "archive_mib": 2,

@@ -81,11 +81,10 @@ def test_a_folder_survives_a_holder_and_is_whole_again(mesh: Cluster, tmp_path: 
     for node in nodes:
         assert not found_in_files(node.home, forms(CANARY.encode())), f"{node.name} holds what is in the files"
 
-    lost, rest = nodes[1], [nodes[0], *nodes[2:]]
-    held = lost.client.get("/v1/files")["pieces_here"]
-    assert held > 0
+    lost = next(node for node in nodes[1:] if pieces([node]))  # by chance, one of the four may hold nothing
+    rest = [node for node in nodes if node is not lost]
     lost.destroy()
-    got = nodes[2].run("storage", "download", "mine", "--to", str(tmp_path / "back"))
+    got = rest[1].run("storage", "download", "mine", "--to", str(tmp_path / "back"))
     assert got.status == 0, got.err
     assert same(source, tmp_path / "back" / "mine")
 
@@ -247,6 +246,7 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
     assert done.status == 0, done.err
     robbed = staying[2]
     wait_until("both to be there", lambda: robbed.client.get("/v1/files")["pieces_here"] == 2)
+    wait_until("its index to have both", lambda: "after" in robbed.run("storage", "ls").out)
     robbed.kill_daemon()
 
     with closing(OpenedHome(gone.home)) as thief, closing(OpenedHome(robbed.home)) as prey:
@@ -265,7 +265,7 @@ def test_a_removed_nodes_keys_open_nothing_that_is_written_after(mesh: Cluster, 
 
     # What it could read is sealed anew when somebody asks for it.
     assert robbed.up().status == 0
-    assert [node.client.get("/v1/files")["under_old_keys"] for node in staying] == [2] * 3
+    wait_until("two to be old", lambda: all(node.client.get("/v1/files")["under_old_keys"] == 2 for node in staying))
     assert "re-encrypting 2 objects" in robbed.run("storage", "rekey").err
     wait_until("nothing to be old", lambda: not any(node.client.get("/v1/files")["under_old_keys"] for node in staying))
     assert [staying[1].run("storage", "cat", name).out.encode() for name in ("before", "after")] == [before, after]

@@ -124,6 +124,7 @@ def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folde
         first.client.send_file("PUT", path_of(BUCKET, "novel"), io.BytesIO(content))
         wait_until("three copies", lambda: checked(first)["short"] == 0)
         lose_pieces(first)  # the layout still says that it has them
+        wait_until("it sees the others again", lambda: mesh.alive(first) == len(nodes))
         assert checked(first)["lost"] == 0
         for node in others:
             done = first.run("nodes", "remove", node.name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 import shutil
@@ -90,7 +91,9 @@ def test_an_env_file_becomes_secrets_of_one_app_and_later_deploys_keep_them(node
     listed = run_in(shop, node, "secrets", "list", "--app", "my-shop")
     assert [line.split()[0] for line in listed.out.splitlines()] == ["NAME", "A", "B", "SECRET_KEY"]
     assert not any("hunter2" in each.out + each.err for each in (planned, done, changed, listed))
-    assert b"hunter2" not in b"".join(path.read_bytes() for path in node.home.rglob("*.log"))
+    # Release 1's folder is removed about now. Unlike rglob, os.walk passes over a folder that has just gone.
+    logs = [Path(folder, name) for folder, _, names in os.walk(node.home) for name in names if name.endswith(".log")]
+    assert b"hunter2" not in b"".join(path.read_bytes() for path in logs)
 
     for app in ("my-shop", "blog"):
         node.client.delete(f"/v1/apps/{app}")

@@ -132,13 +132,13 @@ def test_who_is_told_to_stop_and_then_not_to_goes_on_as_it_was(two: Cluster, tmp
     for line in stopping.stderr:  # its app can go nowhere else
         if "still on this node" in line:
             break
-    assert row_of("n2", first)["state"] == "draining"
+    wait_until("it is draining", lambda: row_of("n2", first)["state"] == "draining")
     stopping.send_signal(signal.SIGINT)
     _, said = stopping.communicate(timeout=30)
     assert (stopping.returncode, said) == (130, "interrupted: the node keeps running\n")
     wait_until("it is in service", lambda: row_of("n2", first)["state"] == "alive")
     assert second.get("whereami")[0] == 200
-    assert not Home(second.home).drained.exists()
+    wait_until("it has forgotten the drain", lambda: not Home(second.home).drained.exists())
 
 
 def test_who_was_stopped_is_back_in_service_and_is_what_its_owner_says_now(two: Cluster) -> None:
@@ -151,7 +151,7 @@ def test_who_was_stopped_is_back_in_service_and_is_what_its_owner_says_now(two: 
     assert first.run("nodes", "drain", "n2").status == 0
     assert second.run("down").status == 0
     assert second.up().status == 0
-    wait_until("it is heard", lambda: row_of("n2", first)["heard_s"] is not None)
+    wait_until("it is heard", lambda: row_of("n2", first)["state"] in ("alive", "draining"))
     row = row_of("n2", first)
     assert (row["state"], row["zone"]) == ("draining", "attic"), "who was drained by hand stays so"
 

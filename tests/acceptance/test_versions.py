@@ -89,7 +89,7 @@ def test_what_was_to_go_by_itself_is_gone_everywhere(mesh: Cluster, tmp_path: Pa
     time.sleep(1.1)  # no event: what has to pass is the objects' time
     storage(second, "expire", "files", "--prefix", "logs/", "--after", "1s")
     wait_until("both to be gone", lambda: storage(first, "ls", "-r").count("\n") == 2)
-    assert "have expired" in second.run("events").out
+    wait_until("the event", lambda: "have expired" in second.run("events").out)
     storage(second, "expire", "files", "--keep", "2")
     (bucket,) = first.client.get("/v1/buckets")["buckets"]
     assert [(each["prefix"], each["after_s"], each["old_after_s"]) for each in bucket["expiry"]] == [

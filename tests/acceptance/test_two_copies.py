@@ -36,6 +36,7 @@ def test_uploads_right_after_the_second_node_joins_are_on_its_disk(mesh: Cluster
         list(pool.map(lambda name: put(first, *name, files[name]), files))
         second = joining.result()
     first.kill_daemon()
+    wait_until("the leader is missed", lambda: second.status()["quorum"]["leader"] is None)
     done = second.run("recover", "--yes", second.status()["mesh"]["id"])
     assert done.status == 0, done.err
     assert [name for name, content in files.items() if get(second, *name) != content] == []

@@ -16,6 +16,7 @@ import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import filterfalse
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,9 @@ from tests.e2e.strace import Point
 
 STRIKES = 2
 SEED = "disk-1"
+
+EVENT = re.compile(r"\d{4}-\d\d-\d\dT[\d:]{8}Z ")
+"""Begins a line of the journal, which a daemon in the foreground writes to stderr."""
 
 traced = pytest.mark.skipif(not strace.has_strace(), reason="needs strace, and the right to trace")
 
@@ -84,7 +88,8 @@ def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder:
             kept.add(first)
             wait_until("the node ended", lambda: running.status is not None)
         assert running.status == 1
-        (line,) = running.lines[told_before:]
+        # Another thread reads the lines, and the node's events are among them.
+        (line,) = wait_until("its last words", lambda: list(filterfalse(EVENT.match, running.lines[told_before:])))
         assert "cannot make a write durable" in line
         assert "start it again" in line
         kept.add(first)

@@ -9,6 +9,7 @@ import io
 import json
 import shutil
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,12 +24,14 @@ from daemon.remotes.login import new_login
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import create_header
 from tests.e2e import cloudflare
-from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.engine import Engine, engine_in
 from tests.e2e.receivers import WebhookDouble, webhook_double
 from tests.e2e.s3 import create_key, s3_client
 from tests.e2e.s3_double import S3Double
+from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.signing_client import SigningClient
+from tests.e2e.storage_double import BUCKET, Request
 from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
@@ -463,9 +466,19 @@ def _backup_schedule(ask: Asker, node: Daemon) -> None:
     wanted = {"location": str(node.home.parent), "cron": "@yearly", "keep": 1, "key": key}
     assert ask("PUT", path, wanted, status=403)["code"] == "backup.local-only"
     assert ask.put_as_owner(path, wanted) == ask("GET", path)
-    ask.put_as_owner(path, {"location": wanted["location"], "every_s": 86_400, "keep": 1, "key": key})
-    wait_until("the first backup runs", lambda: ask.as_owner(path)["schedule"]["running"], poll_s=0.01)
-    wait_until("the backup succeeds", lambda: ask.as_owner(path)["schedule"]["last_success"])
+    was_seen = threading.Event()
+
+    def hold_the_archive(request: Request) -> None:
+        if request.method == "PUT" and "scheduled" in request.path:
+            was_seen.wait(WAIT_S)
+
+    with S3MultipartDouble() as service:
+        service.intercept = hold_the_archive
+        bucket = {"location": f"s3://{BUCKET}/", "settings": service.settings, "credential": service.credential}
+        ask.put_as_owner(path, bucket | {"node": node.name, "every_s": 86_400, "keep": 1, "key": key})
+        wait_until("the first backup runs", lambda: ask.as_owner(path)["schedule"]["running"])
+        was_seen.set()
+        wait_until("the backup succeeds", lambda: ask.as_owner(path)["schedule"]["last_success"])
     assert ask("DELETE", path) == {"schedule": None}
 
 
@@ -667,6 +680,8 @@ def test_every_command_prints_what_its_page_says(
     mesh.nodes.append(joiner)
     joined = joiner.join(mesh.token())
     assert not misfits_printed("join", joined.out)
+    voters = ["n1", "n3"]  # a join returns before the node votes, and until then its loss leaves nothing to recover
+    wait_until("the joiner votes", lambda: sorted(first.status()["quorum"]["voters"]) == voters)
     joiner.destroy()
     words = ("recover", "--json", "--yes", first.status()["mesh"]["id"])
     recovered = wait_until("nobody leads", lambda: (done := first.run(*words)).status == 0 and done)

@@ -36,7 +36,6 @@ def leader_first(mesh: Cluster) -> list[Daemon]:
 
 
 def succeed(client: Connection, text: str) -> None:
-    """Fail by an assertion, because `in_one_term` does not recognise the SQL errors that an election causes."""
     assert told(client, text) == DONE, text
 
 

@@ -259,7 +259,7 @@ class Cluster:
             before = self._terms()
             try:
                 return attempt()
-            except AssertionError:
+            except Exception:  # an election also causes SQL and API errors
                 if len(before | self._terms()) == 1:
                     raise
         return attempt()

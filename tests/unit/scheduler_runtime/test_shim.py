@@ -139,7 +139,8 @@ def finish(number, frame):
     sys.exit(0)
 signal.signal(signal.SIGTERM, finish)
 tell(ready=True)
-time.sleep(600)
+for _ in range(6000):  # a signal that arrives just before a sleep is handled only after it
+    time.sleep(0.1)
 """
     async with open_beacon() as beacon:
         run = await runtime.start(launch_python(tmp_path, code, beacon=beacon), deadline=soon())

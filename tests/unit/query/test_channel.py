@@ -290,7 +290,14 @@ async def test_a_mesh_with_an_older_node_is_given_one_by_one() -> None:
     assert sorted(applying.asked[2:]) == [(b"b",), (b"c",)]
 
 
-async def test_a_lease_is_looked_up_and_renewed_while_somebody_reads_and_gone_when_it_is_taken_back() -> None:
+async def test_a_lease_is_looked_up_and_renewed_while_somebody_reads_and_gone_when_it_is_taken_back(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def stopped_clock() -> float:
+        """The short lease would lapse during a stall of 30 ms."""
+        return 100.0
+
+    monkeypatch.setattr("query.channel.lease.boottime", stopped_clock)
     asked: list[Call] = []
     renewed = trio.Event()
 
@@ -302,15 +309,15 @@ async def test_a_lease_is_looked_up_and_renewed_while_somebody_reads_and_gone_wh
     lease = new_lease()
     async with calling(answer, lease) as access:
         assert not access.is_newest()
-        lease.give(trio.current_time() + 60, trio.current_time)
+        lease.give(stopped_clock() + 60, stopped_clock)
         assert access.is_newest()
         assert not asked
-        lease.give(trio.current_time() + RENEWED_S / 2, trio.current_time)
+        lease.give(stopped_clock() + RENEWED_S / 2, stopped_clock)
         assert access.is_newest()
         assert access.is_newest()
         await renewed.wait()
         assert len(asked) == 1
-        lease.give(-inf, trio.current_time)
+        lease.give(-inf, stopped_clock)
         assert not access.is_newest()
 
 

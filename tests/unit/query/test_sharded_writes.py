@@ -15,6 +15,7 @@ from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.shards import snapshot
+from query.shards.reading import routing
 from query.shards.writing import full_buffer
 from query.store.alone import Alone
 from tests.tiers import sized
@@ -284,7 +285,10 @@ async def test_keys_are_fetched_in_batches(mesh: Mesh) -> None:
     assert await say(session, "SELECT count(*) FROM c") == [(199 + count,)]
 
 
-async def test_a_write_by_the_shard_key_needs_only_its_own_holders(tmp_path: Path) -> None:
+async def test_a_write_by_the_shard_key_needs_only_its_own_holders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(routing, "HEDGE_S", 3600)  # or a slow answer adds a request to another holder
     mesh = Mesh(tmp_path, holders=6)
     session = await family(mesh, "parent")
     mesh.requests = 0

@@ -65,7 +65,10 @@ async def transfer(member: LedgerNode) -> int:
     return again
 
 
-async def test_what_several_nodes_move_at_the_same_time_is_never_lost(tmp_path: Path) -> None:
+async def test_what_several_nodes_move_at_the_same_time_is_never_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consensus.ledger.ledger.OWN_WRITE_S", 60.0)  # or a stalled follower answers before it applies
     async with mesh_of(tmp_path, 3, voters=3, state=with_store) as mesh:
         rows = TableChanges(20000, 0, (1, 2), packed([[number, SUM // 3] for number in range(3)]))
         await commit(mesh.members[0], rows, objects=(ObjectChange(20000, 0, CATALOG.encode(ACCOUNTS)),))

@@ -17,7 +17,7 @@ from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import HttpRefused, ResponseHead, Signal
 from mesh.http.reactor import EPOLL
-from scheduler.ingress import shortcut
+from scheduler.ingress import balance, shortcut
 from scheduler.ingress.accounts import End
 from scheduler.ingress.shortcut import ANSWER_BYTES_MAX, Taken
 from tests.unit.http.client import ClientConnection
@@ -285,7 +285,9 @@ async def test_an_answer_that_nobody_asked_for_is_nobody_s() -> None:
         assert len(connections) == 2
 
 
-async def test_replicas_of_this_node_get_no_more_than_their_share() -> None:
+async def test_replicas_of_this_node_get_no_more_than_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    # One stalled request would mark its replica as slow, and rightly give each of the others half.
+    monkeypatch.setattr(balance, "LATENCY_FLOOR_S", 10.0)
     here, there, yonder = (target_of(f"web-{number}") for number in range(3))
     async with field_of() as field:
         field.upstreams.elsewhere = {there, yonder}

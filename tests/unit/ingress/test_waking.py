@@ -6,6 +6,7 @@ import random
 
 import pytest
 import trio
+import trio.testing
 
 from scheduler.ingress import context, serving
 from scheduler.ingress.context import IngressConfig
@@ -25,23 +26,29 @@ async def asleep(nursery: trio.Nursery, wake: context.Wake) -> Field:
     return await start(nursery, ingress, ports)
 
 
-async def test_a_request_wakes_the_node_and_outlasts_the_usual_wait() -> None:
+def test_a_request_wakes_the_node_and_outlasts_the_usual_wait() -> None:
+    clock = trio.testing.MockClock()  # time passes only while the node comes up: `connect_s` also limits connecting
     asked = []
-    async with trio.open_nursery() as nursery:
 
-        async def come_up() -> None:
-            await trio.sleep(0.3)
-            field.ingress.set_routes(table_of(SHOP))
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
 
-        def wake(node: str, app: str) -> bool:
-            asked.append((node, app))
-            nursery.start_soon(come_up)
-            return True
+            async def come_up() -> None:
+                clock.jump(0.3)
+                await trio.testing.wait_all_tasks_blocked()  # a request that gives up does so now
+                field.ingress.set_routes(table_of(SHOP))
 
-        field = await asleep(nursery, wake)
-        await field.replica(SHOP, describe)
-        assert ((await visit(field, "/apps/shop/")).status, asked) == (200, [(SHOP.node, "shop")])
-        nursery.cancel_scope.cancel()
+            def wake(node: str, app: str) -> bool:
+                asked.append((node, app))
+                nursery.start_soon(come_up)
+                return True
+
+            field = await asleep(nursery, wake)
+            await field.replica(SHOP, describe)
+            assert ((await visit(field, "/apps/shop/")).status, asked) == (200, [(SHOP.node, "shop")])
+            nursery.cancel_scope.cancel()
+
+    trio.run(main, clock=clock)
 
 
 @pytest.mark.parametrize(("module", "limit", "value"), [(serving, "WAKE_HOLD_S", 0.05), (context, "HELD_MAX", 0)])

@@ -170,7 +170,8 @@ async def test_a_member_that_cannot_decide_leaves_the_joiner_time_for_the_next_o
         token = token_for(waiting, able)
         assert isinstance(waiting.peers.desk, Desk)
         waiting.peers.desk.is_waiting = True
-        assert await join(token, joiner, profile_of(joiner), deadline=soon(3.0)) == b"welcome joiner"
+        # Each member gets half, which outlasts a stall. The first alone would take all of it: `ANSWER_S` is longer.
+        assert await join(token, joiner, profile_of(joiner), deadline=soon(6.0)) == b"welcome joiner"
 
 
 async def test_no_member_reached_is_unreachable(tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded
 from mesh.link.clones import older_stays
 from mesh.link.close_reason import WORDS, LastWord, Reason, last_word_frame, read_last_word
 from mesh.names import NodeId
+from mesh.peers import handshake
 from tests.unit.mesh.methods import ECHO, Text
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_linked, wait_unlinked
 from tests.unit.mesh.test_peers import echo
@@ -68,7 +69,10 @@ async def start_twin(nursery: trio.Nursery, original: Node, *others: Node) -> No
 
 
 @pytest.mark.parametrize("named", ["original", "twin", "neither"])
-async def test_of_two_live_starts_the_one_that_the_ledger_names_keeps_its_link(tmp_path: Path, named: str) -> None:
+async def test_of_two_live_starts_the_one_that_the_ledger_names_keeps_its_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named: str
+) -> None:
+    monkeypatch.setattr(handshake, "PROOF_S", 20.0)  # or a stall of a second makes the original count as gone
     first, original = make_nodes(tmp_path, 2)
     first.server.register(ECHO, echo)
     async with running([first, original]) as nursery:

@@ -29,6 +29,12 @@ from tests.unit.mesh.nodes import Node, make_nodes, running, soon, wait_unlinked
 MUCH = bytes(range(256)) * 4000
 
 
+@pytest.fixture(autouse=True)
+def _time_to_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a stall of a second in a line's handshake, the call would go over the link and leave no line to count."""
+    monkeypatch.setattr(bulk_pool, "OPEN_S", 20.0)
+
+
 async def back(caller: Caller, request: Bytes) -> Bytes:
     return Bytes(request.payload[::-1])
 

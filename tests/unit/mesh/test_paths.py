@@ -123,7 +123,8 @@ async def test_many_nodes_behind_nat_all_meet_through_one_untrusted_gateway(tmp_
             assert not home.peers.statistics().strangers.refused
 
 
-async def test_a_trusted_relay_is_preferred_to_an_untrusted_one(tmp_path):
+async def test_a_trusted_relay_is_preferred_to_an_untrusted_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(relay, "HEAD_START_S", 20.0)  # or a stall lets both relays race
     async with network(tmp_path, 4) as ((hosted, trusted, one, other), net):
         net.distrust(hosted)
         await meet_at(net, hosted)

@@ -124,18 +124,28 @@ async def test_a_reader_that_stops_reading_stops_the_handler_and_leaving_cancels
             await recorder.cancelled.wait()
 
 
-async def test_the_remaining_time_travels_and_ends_the_handler(tmp_path: Path) -> None:
-    first, second = make_nodes(tmp_path, 2)
+def test_the_remaining_time_travels_and_ends_the_handler(tmp_path: Path) -> None:
+    clock = trio.testing.MockClock()  # it stands still until the call has arrived, however long dialling takes
     recorder = Recorder()
-    second.server.register(ECHO, recorder.hang)
-    async with running([first, second]):
-        deadline = trio.current_time() + 0.2
-        with pytest.raises(DeadlineError):
-            await first.peers.call(second.id, ECHO, Text("x"), deadline=deadline)
-        # Both ends have one clock here, so what travelled can be compared: rounded up to a millisecond.
-        assert deadline - 0.002 <= recorder.deadline <= deadline + 0.1
-        with trio.fail_after(5):
-            await recorder.cancelled.wait()
+
+    async def start_clock() -> None:
+        await recorder.entered.wait()
+        clock.rate = 1
+
+    async def main() -> None:
+        first, second = make_nodes(tmp_path, 2)
+        second.server.register(ECHO, recorder.hang)
+        async with running([first, second]) as nursery:
+            nursery.start_soon(start_clock)
+            deadline = trio.current_time() + 0.2
+            with pytest.raises(DeadlineError):
+                await first.peers.call(second.id, ECHO, Text("x"), deadline=deadline)
+            # Both ends have one clock here, so what travelled can be compared: rounded up to a millisecond.
+            assert recorder.deadline == pytest.approx(deadline, abs=0.002)
+            with trio.fail_after(5):
+                await recorder.cancelled.wait()
+
+    trio.run(main, clock=clock)
 
 
 async def test_a_callers_cancellation_cancels_the_handler(tmp_path: Path) -> None:

@@ -32,9 +32,9 @@ def _isolated() -> None:
 
 
 @asynccontextmanager
-async def children(idle_s: float = process.IDLE_S) -> AsyncIterator[tuple[ChildProcess, ChildProcess]]:
+async def children() -> AsyncIterator[tuple[ChildProcess, ChildProcess]]:
     async with trio.open_nursery() as nursery:
-        yield ChildProcess(nursery, {}, lambda: "one", idle_s), ChildProcess(nursery, {}, lambda: "other", idle_s)
+        yield ChildProcess(nursery, {}, lambda: "one"), ChildProcess(nursery, {}, lambda: "other")
         nursery.cancel_scope.cancel()
 
 
@@ -101,8 +101,9 @@ async def test_a_killed_child_ends_its_channels_and_is_replaced() -> None:
 
 async def test_an_invalid_offer_gets_an_error_and_the_child_ends_when_idle(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "CHANNELS_MAX", 1)
-    async with children(idle_s=0.1) as (one, _):
+    async with children() as (one, _):
         channel = await one.new_channel()
+        one._idle_s = 0.1  # not sooner: the child is also idle between its start and its first channel
         pid = one.pid
         assert pid is not None
         with pytest.raises(ExhaustedError, match="limit of 1 WebRTC channels"):

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from mesh.errors import UnreachableError
 from mesh.http.server import HttpServer
@@ -200,12 +201,29 @@ async def test_a_proxy_that_wants_a_login_gets_a_hint(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize(("script", "expected"), [(stalls, "did not respond"), (drips, "did not finish its response")])
-async def test_a_slow_server_is_given_up_on(script: Script, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ws_client, "STEP_S", 0.4)
-    assert f"{expected} within" in await proxy_failure(script, monkeypatch)
-    monkeypatch.setattr(ws_client, "URL_DIAL_S", 0.5)
-    async with serving(script) as edge:
-        assert f"the edge {edge} {expected} within" in (await failure(f"ws://{edge}")).why
+def test_a_slow_server_is_given_up_on(script: Script, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = trio.testing.MockClock()  # it stands still until the step in question, so that no earlier one times out
+
+    async def slow(stream: trio.abc.Stream) -> None:
+        await stream.receive_some()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(start_clock)
+            with suppress(trio.BrokenResourceError):
+                await script(stream)
+
+    async def start_clock() -> None:
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        clock.rate = 1
+
+    async def main() -> None:
+        monkeypatch.setattr(ws_client, "STEP_S", 0.4)
+        assert f"{expected} within" in await proxy_failure(slow, monkeypatch)
+        clock.rate = 0
+        monkeypatch.setattr(ws_client, "URL_DIAL_S", 0.5)
+        async with serving(slow) as edge:
+            assert f"the edge {edge} {expected} within" in (await failure(f"ws://{edge}")).why
+
+    trio.run(main, clock=clock)
 
 
 async def test_the_edges_certificate_and_name_are_verified(authority: Authority, tmp_path: Path) -> None:

@@ -310,8 +310,8 @@ def finish(number, frame):
     sys.exit(5)
 signal.signal(signal.SIGTERM, finish)
 tell(pid=os.getpid(), host=socket.gethostname())
-while True:
-    time.sleep(600)
+while True:  # a signal that arrives just before a sleep is handled only after it
+    time.sleep(0.1)
 """
     runtime = ProcessRuntime(sandbox, groups=GROUPS)
     launch = give(sandbox, launch_python(home / "apps" / "web-1", code, spoken=True), "web-1")

@@ -51,6 +51,14 @@ def stray_of(made: list[Keeper], name: bytes, mesh: Mesh) -> Keeper:
     return next(keeper for keeper in made if keeper.id not in mesh.places(keeper.id).holders(name))
 
 
+async def last_copies_arrived(writer: Keeper) -> None:
+    """A write returns with two copies. The third one, which may be the writer's own, is still on its way then."""
+    with trio.fail_after(60):
+        await trio.testing.wait_all_tasks_blocked()
+        while writer.copies.late_bytes:
+            await trio.testing.wait_all_tasks_blocked(0.01)
+
+
 async def test_an_object_comes_back_through_a_node_that_holds_none_of_it(tmp_path: Path) -> None:
     content = os.urandom(5 * CHUNK_BYTES // 2)
     async with keepers(tmp_path, 5) as (made, _):
@@ -87,6 +95,7 @@ async def test_a_large_object_is_listed_in_chunks_of_their_own(tmp_path: Path, m
         assert found == content[first:end]
         every = [ref.name async for ref in made[0].objects.refs_of(written.content, CIPHER)]
         assert len(every) == 11 + 4 + 2
+        await last_copies_arrived(made[0])
         assert all(made[0].holds(name) for name in every)
 
 
@@ -95,6 +104,7 @@ async def test_a_dead_holder_costs_nothing_and_its_copies_are_made_anew(tmp_path
     async with keepers(tmp_path, 4) as (made, mesh):
         written = await made[0].objects.write(stream(content), CIPHER)
         names = [ref.name for ref in unpack_refs(written.content.refs)]
+        await last_copies_arrived(made[0])
         victim = next(keeper for keeper in made[1:] if any(keeper.holds(name) for name in names))
         victim.node.stop()
         mesh.away.add(victim.node.id)
@@ -127,7 +137,7 @@ async def test_what_only_one_node_took_is_not_said_to_be_safe(tmp_path: Path) ->
             mesh.away.add(keeper.node.id)
         sealed = CIPHER.seal(b"content").ciphertext
         with pytest.raises(UnavailableError, match="only 1 of 2 nodes"):
-            await made[0].copies.keep(name_of(sealed), sealed, deadline=trio.current_time() + 1)
+            await made[0].copies.keep(name_of(sealed), sealed, deadline=soon(3))  # its own disk has to make it
 
 
 async def test_one_slow_node_does_not_fill_the_memory_of_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,9 +176,7 @@ async def test_the_last_copy_is_made_when_a_chunk_is_safe(tmp_path: Path, monkey
         for _ in range(5):
             sealed = CIPHER.seal(os.urandom(4000)).ciphertext
             await made[0].copies.keep(name_of(sealed), sealed, deadline=soon())
-            await trio.testing.wait_all_tasks_blocked()
-            while made[0].copies.late_bytes:
-                await trio.testing.wait_all_tasks_blocked(0.01)
+            await last_copies_arrived(made[0])
         assert held[2::3] == [ENOUGH] * 5
 
 
@@ -210,6 +218,7 @@ async def test_a_rotten_copy_is_never_served(tmp_path: Path) -> None:
     async with keepers(tmp_path, 3) as (made, _):
         written = await made[0].objects.write(stream(content), CIPHER)
         (ref,) = unpack_refs(written.content.refs)
+        await last_copies_arrived(made[0])
         sealed = made[0].shelf.get(ref.name)
         for path in (tmp_path / "chunks0" / PACKED).iterdir():
             path.write_bytes(path.read_bytes().replace(sealed, sealed[:-1] + bytes((sealed[-1] ^ 1,))))
@@ -217,9 +226,7 @@ async def test_a_rotten_copy_is_never_served(tmp_path: Path) -> None:
         await made[0].objects.read(written.content, CIPHER, collector(found))
         assert found == content
         assert made[0].shelf.statistics().damaged == 1
-        await trio.testing.wait_all_tasks_blocked()
-        while made[0].copies.late_bytes:
-            await trio.testing.wait_all_tasks_blocked(0.01)
+        await last_copies_arrived(made[0])
         assert made[0].shelf.get(ref.name) == sealed, "what was fetched is kept in place of the damaged copy"
 
 
@@ -296,7 +303,8 @@ async def test_what_has_rotten_unread_is_replaced_by_anothers_copy(
     async with keepers(tmp_path, 3) as (made, _):
         written = await made[0].objects.write(stream(os.urandom(2 * CHUNK_BYTES)), CIPHER)
         names = [ref.name for ref in unpack_refs(written.content.refs)]
-        for keeper in made:  # one is safe with two copies; the third one may still be on its way
+        await last_copies_arrived(made[0])  # or one would replace what is spoilt or deleted below
+        for keeper in made:  # the third copy may not be durable yet
             keeper.shelf.put(names[0], await made[0].copies.fetch(names[0], deadline=soon()))
         (rotten,) = (tmp_path / "chunks0").rglob(f"{names[0].hex()}*")
         stored = rotten.read_bytes()

@@ -20,6 +20,7 @@ from storage.replication.placement import partition_of_chunk
 from storage.replication.throttle import SAVED_S, Throttle
 from tests.unit.mesh.nodes import soon
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
+from tests.unit.storage.test_between_nodes import last_copies_arrived
 
 CIPHER = ChunkCipher(b"k" * 32)
 CHUNKS = {name_of(sealed): sealed for sealed in (CIPHER.seal(b"%d" % number).ciphertext for number in range(60))}
@@ -258,6 +259,7 @@ async def test_others_stand_in_for_holders_that_are_away(tmp_path: Path) -> None
         writer = next(keeper for keeper in made if keeper not in away)
         await writer.copies.keep(name, sealed, deadline=soon())
         assert sum(keeper.holds(name) for keeper in made if keeper not in away) >= 2
+        await last_copies_arrived(writer)  # or a stand-in would get one after its repairs
         mesh.away.clear()
         for keeper in (*made, *made):
             assert await keeper.upkeep.repair() == 0
@@ -290,6 +292,7 @@ async def test_a_reader_with_an_older_table_finds_what_has_moved(tmp_path: Path)
     async with keepers(tmp_path, 5, holding=3) as (made, mesh):
         mesh.others = mesh.others[:0]
         await keep_all(made[0])
+        await last_copies_arrived(made[0])  # or one would replace what is deleted below
         reader, nodes = made[0], [keeper.id for keeper in made]
         mesh.behind[reader.id] = mesh.table
         mesh.give_to(nodes, draining=nodes[:2])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -45,7 +46,13 @@ class Disk:
 
 
 @pytest.mark.autojump
-async def test_a_node_says_what_it_has_until_the_ledger_knows(tmp_path: Path) -> None:
+async def test_a_node_says_what_it_has_until_the_ledger_knows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run_sync(function: Callable[..., object], *arguments: object) -> object:
+        """The virtual clock would jump while a thread works."""
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
     disk = Disk(tmp_path)
     disk.has_quorum = False
     async with trio.open_nursery() as nursery:

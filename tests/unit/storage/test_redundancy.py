@@ -80,7 +80,7 @@ async def test_an_entry_that_no_second_node_confirms_is_not_acknowledged(tmp_pat
     async with voter_and_observer(tmp_path, set()) as (one, two):
         two.member.node.stop()
         with pytest.raises(OutcomeUnknown, match="one node only"):
-            await one.indexes.change("photos", put("a", "1"), deadline=soon(1))
+            await one.indexes.change("photos", put("a", "1"), deadline=soon(3))  # the commit has to make it
 
 
 async def test_a_node_that_never_becomes_a_voter_delays_one_upload_only(

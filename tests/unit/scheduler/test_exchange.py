@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -73,12 +74,12 @@ async def test_a_holder_that_falls_silent_is_left_for_the_next(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["another lacks it", "another is silent"])
-async def test_a_holder_that_was_busy_is_asked_again(tmp_path: Path, is_silent: bool) -> None:
-    asked: list[FetchBundle] = []
-
+async def test_a_holder_that_was_busy_is_asked_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_silent: bool
+) -> None:
     async def busy_at_first(caller: Caller, request: FetchBundle) -> AsyncIterator[BundlePiece]:
-        asked.append(request)
-        if len(asked) == 1:
+        # Counted at the asker, who may give up the first try before its request has arrived here.
+        if [call.args[0] for call in stream.call_args_list].count(busy.id) == 1:
             await trio.sleep_forever()
         for at in range(0, len(CONTENT), 64_000):
             yield BundlePiece(CONTENT[at : at + 64_000])
@@ -88,6 +89,8 @@ async def test_a_holder_that_was_busy_is_asked_again(tmp_path: Path, is_silent: 
         yield BundlePiece(b"")
 
     asker, busy, without = nodes = make_nodes(tmp_path, 3)
+    stream = Mock(wraps=asker.peers.stream)
+    monkeypatch.setattr(asker.peers, "stream", stream)
     busy.server.register(FETCH, busy_at_first)
     if is_silent:
         without.server.register(FETCH, silent)

@@ -10,13 +10,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+import pytest
 import trio
 
 from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLeft, MemberSuspected, RecordChanged
 from gossip.link_packets import LINK_PACKET, LINK_PACKETS_LEVEL
 from gossip.members import MemberState
 from gossip.outbox import Exchange, Send
-from gossip.profiles import LOCAL, Profile
+from gossip.profiles import LOCAL
 from gossip.record import first_version
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
@@ -68,13 +69,7 @@ class Gossiper:
 
 @asynccontextmanager
 async def gossiping(
-    folder: Path,
-    count: int,
-    *,
-    exchanges_max: int = EXCHANGES_MAX,
-    level: int = 1,
-    address: str = "",
-    profile: Profile = QUICK,
+    folder: Path, count: int, *, exchanges_max: int = EXCHANGES_MAX, level: int = 1, address: str = ""
 ) -> AsyncIterator[list[Gossiper]]:
     """Run nodes at this feature level. With `address`, they all announce it in place of their own."""
     nodes = make_nodes(folder, count)
@@ -86,7 +81,7 @@ async def gossiping(
         wall = WallClock()
         node.peers._hello = lambda node=node: replace(node.hello(), feature_level=level)  # type: ignore[misc]
         gossip = Gossip(
-            GossipConfig(address or f"127.0.0.1:{udp.getsockname()[1]}", profile, exchanges_max=exchanges_max),
+            GossipConfig(address or f"127.0.0.1:{udp.getsockname()[1]}", QUICK, exchanges_max=exchanges_max),
             node.identity,
             boot_counter=1,
             boot_nonce=node.boot_nonce,
@@ -163,10 +158,9 @@ async def test_who_wakes_from_a_suspend_calls_nobody_dead_for_what_it_heard_befo
             while not isinstance(await events.receive(), MemberSuspected):
                 pass
             due = observer.gossip._swim._judgement.next_deadline()
-            await trio.sleep_until(due - 0.05)
+            woken_at = due + 0.01  # the extra time counts from `due`, also if this process gets the CPU back later
             observer.wall.slept_ms = 3_600_000
-            time.sleep(max(0.0, due + 0.01 - trio.current_time()))  # the loop stands still, as all of the machine
-            woken_at = trio.current_time()
+            time.sleep(max(0.0, woken_at - trio.current_time()))  # the loop stands still, as all of the machine
             while not isinstance(await events.receive(), MemberDown):
                 pass
         assert trio.current_time() - woken_at > QUICK.probe_interval_s
@@ -200,10 +194,11 @@ async def test_leaving_is_told_before_leave_returns(tmp_path: Path) -> None:
                     break
 
 
+@pytest.mark.autojump
 async def test_members_under_different_keys_still_meet_over_links(tmp_path: Path) -> None:
     """A key that has not reached everybody yet must not look like deaths."""
-    # As in the real profiles, a stall of this process must be noticed before it outlasts a suspicion.
-    async with gossiping(tmp_path, 3, profile=replace(QUICK, lag_s=0.1)) as gossipers:
+    # In real time a short stall fails a probe over a link, and the suspect, who reads no datagram, hears of it late.
+    async with gossiping(tmp_path, 3) as gossipers:
         await all_alive(gossipers)
         odd = gossipers[0]
         odd.gossip.set_keyring(KeyRing((GossipKey(9, b"o" * 32),)))

@@ -211,9 +211,8 @@ async def test_who_waits_for_much_is_not_woken_for_little_but_has_that_in_time()
                 await theirs.send_all(bytes(100))
         assert came == [bytes(200)]
         async with trio.open_nursery() as reading:
-            reading.start_soon(read, 0.1)
-            await trio.testing.wait_all_tasks_blocked(0.01)
-            await theirs.send_all(b"little")
+            reading.start_soon(theirs.send_all, b"little")  # in the first turn of the wait, however late that is
+            await read(0.1)
         assert came[1:] == [b"little"]
         await theirs.send_all(b"next")
         assert await stream.receive_some(100) == b"next", "from then on each byte wakes"

@@ -399,6 +399,8 @@ async def test_without_a_link_the_wait_ends_in_503_and_own_replicas_still_serve(
         refused = await visit(hosted.front, "/apps/other/")
         assert (refused.status, refused.json["code"]) == (503, "gateway.no-link")
         assert refused.headers[b"retry-after"] == b"%d" % waking_page.RETRY_AFTER_S
+        context = hosted.front.ingress.context
+        context.config = replace(context.config, connect_s=20)  # it also bounds connecting to the own replica
         statuses = [(await visit(hosted.front, path)).status for path in ("/.freecloud/health", "/", "/apps/shop/")]
         assert statuses == [200, 302, 200]
 

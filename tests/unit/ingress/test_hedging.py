@@ -58,6 +58,15 @@ async def settled(reached: Callable[[], bool]) -> None:
             await trio.testing.wait_all_tasks_blocked(0.002)
 
 
+def hedge_late(field: Field, monkeypatch: pytest.MonkeyPatch, *targets: Target) -> None:
+    """These are asked second only after a minute. The usual 20 ms are over whenever this process stalls."""
+    usual_s = field.ingress.balancer.patience_s
+    monkeypatch.setattr("scheduler.ingress.serving.PATIENCE_S_MAX", 60.0)
+    monkeypatch.setattr(
+        field.ingress.balancer, "patience_s", lambda other: 60.0 if other in targets else usual_s(other)
+    )
+
+
 async def test_a_request_is_answered_by_another_while_the_first_still_thinks() -> None:
     async with field_of() as field:
         held = await pair(field)
@@ -147,7 +156,7 @@ async def test_both_are_heard_for_as_long_as_it_takes() -> None:
         assert field.ingress.requests()[-1].replica_id == "web-2"
 
 
-async def test_no_request_is_sent_more_than_three_times() -> None:
+async def test_no_request_is_sent_more_than_three_times(monkeypatch: pytest.MonkeyPatch) -> None:
     sent: list[str] = []
     last = target_of("web-3")
 
@@ -174,6 +183,7 @@ async def test_no_request_is_sent_more_than_three_times() -> None:
         field.ingress.set_routes(table_of(SLOW))
         await get(field)
         prefer(field, SLOW, QUICK, last)
+        hedge_late(field, monkeypatch, QUICK)
         nursery.start_soon(get, field)
         await settled(lambda: bool(held.asked))
         await trio.sleep(4 * field.ingress.balancer.patience_s(last))  # another would be asked by then
@@ -199,9 +209,12 @@ async def test_nobody_else_is_asked_where_all_are_slow_and_a_client_that_leaves_
         assert held.asked == 1
 
 
-async def test_a_fault_of_one_race_ends_no_other_request(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_fault_of_one_race_ends_no_other_request(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with field_of() as field:
         held = await pair(field)
+        hedge_late(field, monkeypatch, SLOW, QUICK)
         reach = field.upstreams.open
 
         async def stumble(target: Target, *, deadline: float) -> ByteStream:

@@ -18,6 +18,7 @@ from mesh.names import NodeId
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, token
+from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.mesh.nodes import wait_linked
 
 COMMIT_NOTED_S = 1.0
@@ -125,6 +126,7 @@ async def test_a_change_whose_answer_cannot_be_read_may_have_happened(
     """As between two versions of the program."""
     async with mesh_of(tmp_path, 2, voters=1) as mesh:
         observer = mesh.members[1]
+        await observer.ledger.propose(token("before"), deadline=soon())  # opens a session, however slow the disk is
         call = observer.node.peers.call
 
         async def answered_by_a_newer_one(node_id: NodeId, method: Any, request: Any, *, deadline: float) -> Any:

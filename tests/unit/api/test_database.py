@@ -133,8 +133,11 @@ async def test_who_may_only_read_the_status_asks_no_database(tmp_path: Path) -> 
 
 async def test_a_statement_ends_when_nobody_waits_for_it(tmp_path: Path) -> None:
     async with api(tmp_path) as node:
-        with trio.move_on_after(1):
-            await node.ask("SELECT pg_sleep(3600)")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(node.ask, "SELECT pg_sleep(3600)")
+            while not any(each.sleeping for each in node.database.sessions):  # noqa: ASYNC110 (no event marks it)
+                await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
         await node.database.sessions[0].closed.wait()
 
 

@@ -50,8 +50,8 @@ def kept(folders: RunnerFolders) -> set[str]:
 
 
 def test_the_newest_results_and_those_in_use_are_kept(folders: RunnerFolders) -> None:
-    for age_s, (key, user) in enumerate({"a": "", "b": "", "c": "", "d": "web-1", "e": ".runs/web.mail.1"}.items()):
-        add_result(folders, key, age_s=age_s, used_by=user)
+    for minutes, (key, user) in enumerate({"a": "", "b": "", "c": "", "d": "web-1", "e": ".runs/web.mail.1"}.items()):
+        add_result(folders, key, age_s=minutes * 60, used_by=user)
     discard_unused(folders, {"web"}, busy={"web"})
     assert kept(folders) == set("abcde")
     discard_unused(folders, {"web"}, busy=())
@@ -76,11 +76,11 @@ def test_a_result_expires_when_it_is_not_used(folders: RunnerFolders) -> None:
 def test_caches_are_bounded_for_each_app_and_for_the_node(folders: RunnerFolders) -> None:
     fitting = store.ALL_CACHES_BYTES_MAX // store.CACHE_BYTES_MAX
     sizes = {"large": store.CACHE_BYTES_MAX + 1} | {f"app{age}": store.CACHE_BYTES_MAX for age in range(fitting + 1)}
-    for age_s, (app, size) in enumerate(sizes.items()):
+    for minutes, (app, size) in enumerate(sizes.items()):
         builds = AppBuilds(folders, app)
         builds.cache.mkdir(parents=True)
         builds.cache_size.write_text(str(size))
-        os.utime(builds.cache_size, (time.time() - age_s,) * 2)
+        os.utime(builds.cache_size, (time.time() - minutes * 60,) * 2)
     discard_unused(folders, sizes, busy=())
     assert {path.parent.name for path in folders.builds.glob("*/cache")} == {f"app{age}" for age in range(fitting)}
 

@@ -48,6 +48,9 @@ INSERTS_A_SECOND = 25
 """Through each node."""
 
 UNKNOWN = "sql.08007"
+ROLLED_BACK = "sql.40001"
+
+ATTEMPTS = 5
 
 COMMAND_S = 60.0
 
@@ -65,9 +68,9 @@ def load(nodes: Sequence[Node]) -> int:
     """Make the tables and fill them through the first node, and ask all; returns how many rows went in."""
     characters = list(_characters())
     with _session(nodes[0]) as session:
-        _tell(session, TABLES, "".join(f"{letter}\t{word}\n" for letter, word in KINDS.items()))
+        _store(session, TABLES, "".join(f"{letter}\t{word}\n" for letter, word in KINDS.items()))
         lines = "".join("\t".join(map(str, row)) + "\n" for row in characters)
-        _tell(session, "COPY characters FROM STDIN", lines)
+        _store(session, "COPY characters FROM STDIN", lines)
     output.note(f"loaded {len(characters)} rows through {nodes[0].name} over the PostgreSQL protocol")
     counts = Counter(KINDS[kind] for _, _, kind, _ in characters)
     wanted = sorted(((word, str(count)) for word, count in counts.items()), key=lambda row: (-int(row[1]), row[0]))
@@ -124,10 +127,10 @@ def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
     """Through the last node, in the order of the schema, and count through all; returns how many rows went in."""
     counts: dict[str, int] = {}
     with _session(nodes[-1]) as session:
-        _tell(session, data.schema)
+        _store(session, data.schema)
         for name, table in list(session.rows(MADE)):
             if table and (text := data.tables.get(name or "")):
-                _tell(session, f"COPY {table} FROM STDIN CSV HEADER", text)
+                _store(session, f"COPY {table} FROM STDIN CSV HEADER", text)
                 counts[table] = sum(1 for _ in csv.reader(io.StringIO(text))) - 1
     for node in nodes:
         with _session(node) as session:
@@ -216,6 +219,19 @@ def _session(node: Node) -> Iterator[SqlSession]:
     finally:
         with suppress(OSError):  # it hung up first
             session.close()
+
+
+def _store(session: SqlSession, script: str, rows: str = "") -> None:
+    """Repeat a transaction that was rolled back, as by an election on a busy machine."""
+    for attempt in range(1, ATTEMPTS + 1):
+        try:
+            _tell(session, script, rows)
+        except FreecloudError as error:
+            if error.stable_code != ROLLED_BACK or attempt == ATTEMPTS:
+                raise
+            output.note(f"repeating a transaction: {error.what}")
+        else:
+            return
 
 
 def _tell(session: SqlSession, script: str, rows: str = "") -> None:

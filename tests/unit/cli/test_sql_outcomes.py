@@ -8,7 +8,7 @@ import pytest
 import trio.testing
 
 from cli import output
-from cli.demo.demo_database import Visitors
+from cli.demo.demo_database import ATTEMPTS, Visitors, _store
 from daemon.api.problems import problem
 from daemon.client import problem_to_error
 from query.errors import SqlError
@@ -36,3 +36,17 @@ def test_the_demo_does_not_count_an_unknown_outcome_as_refused() -> None:
     visitors = Visitors([])
     visitors._insert(Mock(ask=lambda *_: [SqlError("08007", "no answer came")]), "alpha", 1)
     assert (visitors.unknown, visitors.refused) == ([("alpha", 1)], 0)
+
+
+def test_the_demo_repeats_a_load_that_an_election_rolled_back() -> None:
+    session = Mock(ask=Mock(side_effect=[[SqlError("40001", "the locks were lost")], []]))
+    _store(session, "COPY words FROM STDIN", "one\n")
+    assert [call.args for call in session.ask.call_args_list] == [("COPY words FROM STDIN", [b"one\n"])] * 2
+
+
+@pytest.mark.parametrize(("sqlstate", "attempts"), [("40001", ATTEMPTS), ("08007", 1), ("22P02", 1)])
+def test_the_demo_reports_a_load_that_it_cannot_repeat(sqlstate: str, attempts: int) -> None:
+    session = Mock(ask=Mock(return_value=[SqlError(sqlstate, "no")]))
+    with pytest.raises(SqlError) as raised:
+        _store(session, "COPY words FROM STDIN", "one\n")
+    assert (raised.value.sqlstate, session.ask.call_count) == (sqlstate, attempts)

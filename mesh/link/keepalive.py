@@ -21,6 +21,10 @@ TRIPS = 3
 of both says nothing of the way; and what it is taken for decides how long voters wait for a leader.
 Source: the windowed minimum of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016)."""
 
+UNANSWERED_MAX = 4
+"""The number of pings whose pongs are still accepted. A pong may be late, or never come: a peer answers only the last
+of the pings that arrive together, and `Link.prove` sends pings of its own."""
+
 
 class KeepAlive:
     """The time of one link.
@@ -38,7 +42,7 @@ class KeepAlive:
         self._config = config
         self._patience_s = config.keepalive_s * (1 if first else SECOND)
         self.last_heard = now
-        self._asked: tuple[bytes, float] | None = None  # the ping that is under way
+        self._unanswered: deque[tuple[bytes, float]] = deque(maxlen=UNANSWERED_MAX)  # payload and time, oldest first
         self._last_measured = now - config.measure_every_s
         self._count = 0
         self._trips_s: deque[float] = deque(maxlen=TRIPS)
@@ -46,10 +50,12 @@ class KeepAlive:
 
     def answered(self, now: float, payload: bytes) -> None:
         """A pong arrived; one that nobody asked for is passed over."""
-        if self._asked is None or self._asked[0] != payload:
+        asked_at = dict(self._unanswered).get(payload)
+        if asked_at is None:
             return
-        self._trips_s.append(max(now - self._asked[1], 0.0))
-        self._asked = None
+        self._trips_s.append(max(now - asked_at, 0.0))
+        while self._unanswered.popleft()[0] != payload:  # pongs arrive in order, so earlier pings will get none
+            pass
         self._last_measured = now
         self.rtt_s = min(self._trips_s)
 
@@ -57,12 +63,12 @@ class KeepAlive:
         """The payload of a ping to be sent now, or None."""
         if now - self.next_deadline() > self._config.overslept_s:
             self.last_heard = max(self.last_heard, now - self._patience_s)
-            self._asked = None
-        if self.is_dead(now) or self._asked is not None or now < self._ask_at():
+            self._unanswered.clear()
+        if self.is_dead(now) or self._is_waiting() or now < self._ask_at():
             return None
         self._count += 1
         payload = self._count.to_bytes(8, "big")
-        self._asked = (payload, now)
+        self._unanswered.append((payload, now))
         return payload
 
     def is_dead(self, now: float) -> bool:
@@ -75,17 +81,25 @@ class KeepAlive:
 
     def doubtful_at(self) -> float:
         """When its silence begins to mean something: it was asked, and had time to answer."""
-        wait_s = ANSWER_S + self.allowance_s()
-        return inf if self._asked is None else max(self.last_heard + ANSWERING_S, self._asked[1] + wait_s)
+        if not self._is_waiting():
+            return inf
+        return max(self.last_heard + ANSWERING_S, self._unanswered[-1][1] + ANSWER_S + self.allowance_s())
 
     def next_deadline(self) -> float:
         """When `tick` has something to do."""
-        return self._dead_at() if self._asked is not None else min(self._dead_at(), self._ask_at())
+        return self._dead_at() if self._is_waiting() else min(self._dead_at(), self._ask_at())
+
+    def _is_waiting(self) -> bool:
+        """Return whether a ping was sent and nothing at all has arrived since."""
+        return bool(self._unanswered) and self._unanswered[-1][1] >= self.last_heard
 
     def _dead_at(self) -> float:
         return self.last_heard + self._config.silence_s
 
     def _ask_at(self) -> float:
+        if self._unanswered:
+            asked_at = self._unanswered[-1][1]
+            return on_beat(min(self.last_heard + self._patience_s, asked_at + self._config.measure_every_s))
         every_s = BEAT_S if 0 < len(self._trips_s) < TRIPS else self._config.measure_every_s
         due = min(self.last_heard + self._patience_s, self._last_measured + every_s)
         return due if self.rtt_s == inf else on_beat(due)  # how far a new peer is, is asked at once

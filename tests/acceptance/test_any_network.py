@@ -86,7 +86,8 @@ def test_the_commands_show_the_transport_and_why_it_is_not_better(mesh):
         rows = {line.split()[0]: line for line in mesh.run("office", "nodes", "list").splitlines()}
         assert mesh.edge.url in rows["gateway"] and "websocket, " in rows["gateway"], rows
         assert "relay via gateway, " in rows["home-a"] and rows["home-a"].endswith(" ms"), rows
-        return "indirect" not in "".join(rows.values())
+        assert "indirect" not in "".join(rows.values()), rows
+        return True
 
     wait_until("a relayed link", lambda: mesh.transports().get(("home-a", "office")) == "relay")
     wait_until("the links are listed with their first round-trip times", lists_the_links)

@@ -361,3 +361,19 @@ async def test_two_proofs_at_once_both_succeed_although_the_peer_answers_only_th
             provers.start_soon(prove)
         nursery.cancel_scope.cancel()
     assert proved == [True, True]
+
+
+@pytest.mark.autojump
+async def test_a_link_stays_up_and_is_measured_when_proofs_displace_the_first_pings() -> None:
+    here, there = link_pair()
+    async with trio.open_nursery() as nursery:
+        for end in (here, there):
+            end.link.mux.tick(trio.current_time())  # queues the first ping, which the proof's ping then follows
+            nursery.start_soon(end.link.prove, 1.0)
+        await trio.sleep(0.01)
+        nursery.start_soon(here.run)
+        nursery.start_soon(there.run)
+        await trio.sleep(30)
+        assert (here.over, there.over) == (None, None)
+        assert math.inf not in (here.link.mux.time.rtt_s, there.link.mux.time.rtt_s)
+        nursery.cancel_scope.cancel()

@@ -419,6 +419,40 @@ def test_any_byte_keeps_the_link() -> None:
     assert [event for event in mux.take_events() if isinstance(event, CloseWanted)] == []
 
 
+def pings_while_hearing_notices(mux: Mux, seconds: range) -> list[tuple[int, bytes]]:
+    sent = []
+    for second in seconds:
+        mux.receive(float(second), Frame(FrameKind.NOTICE, Lane.CONSENSUS, 0, b"x"))
+        mux.tick(float(second))
+        sent += [(second, frame.payload) for frame in frames_of(mux.take_frames(EVERYTHING))]
+    return sent
+
+
+def test_an_unanswered_ping_is_repeated_on_a_busy_link() -> None:
+    mux = Mux(MuxConfig(), dialled=True, now=0.0)
+    sent = pings_while_hearing_notices(mux, range(11))
+    assert [second for second, _ in sent] == [0, 10]
+    mux.receive(10.25, Frame(FrameKind.PONG, 0, 0, sent[1][1]))
+    assert mux.time.rtt_s == 0.25
+
+
+def test_a_pong_that_arrives_after_the_next_ping_still_measures_the_round_trip() -> None:
+    mux = Mux(MuxConfig(), dialled=True, now=0.0)
+    sent = pings_while_hearing_notices(mux, range(11))
+    mux.receive(11.0, Frame(FrameKind.PONG, 0, 0, sent[0][1]))
+    assert mux.time.rtt_s == 11.0
+
+
+def test_a_peer_that_spoke_after_an_unanswered_ping_is_pinged_again_before_it_is_doubted() -> None:
+    mux = Mux(MuxConfig(), dialled=True, now=0.0)
+    pings_while_hearing_notices(mux, range(3))
+    assert mux.time.doubtful_at() == inf
+    assert mux.next_deadline() == 4.0
+    mux.tick(4.0)
+    assert kinds(frames_of(mux.take_frames(EVERYTHING))) == ["PING"]
+    assert mux.time.doubtful_at() == 6.0
+
+
 def test_of_two_ends_with_nothing_to_say_one_asks() -> None:
     pair = Pair()
     asked: list[Mux] = []

@@ -54,6 +54,7 @@ from daemon.telemetry.replica_events import watch_replicas
 from daemon.untrusted.remote_apps import RemoteApps
 from daemon.untrusted.sponsoring import Sponsoring
 from mesh.http.asgi import serve_asgi
+from mesh.http.messages import HttpRefused
 from mesh.job import Jobs
 from mesh.loop.allocator import memory_in_use
 from mesh.names import NodeId
@@ -77,6 +78,9 @@ from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first
 from storage.objects.versions import Versions
 
+READMISSION_S = 10.0
+"""A node that waits to be readmitted leaves HTTP requests queued for this long, and then answers them with 503."""
+
 
 class Serving:
     """The parts that apps and people need, on one start of a node. Made once; nothing runs before it is started."""
@@ -89,7 +93,7 @@ class Serving:
             mesh.config.limits, memory=memory_in_use, disk=lambda: disk_in_use(mesh.home), note=mesh.events.add
         )
         self._jobs = Jobs()
-        self._ingress_runs = False
+        self._ingress_runs = self._runs_apps = False
         self._make_apps()
         self._make_ingress()
         self._filing = Filing(
@@ -137,6 +141,7 @@ class Serving:
         await self._bundles.open_store()
         await nursery.start(self._runner.run)
         await nursery.start(self._domains.run)
+        self._runs_apps = True
         await self._start_ingress(nursery)
         await nursery.start(self._routes.run)
         nursery.start_soon(self._own.run)
@@ -155,6 +160,17 @@ class Serving:
         tls = None if https is None else {trio_listener(https): self._domains.certificates.listener_context()}
         await nursery.start(self._ingress.run, [trio_listener(listeners.ingress)], tls)
 
+    async def _start_ingress_late(self, nursery: trio.Nursery) -> None:
+        await trio.sleep(READMISSION_S)
+        if not self._api.services.is_ending():
+            await self._start_ingress(nursery)
+
+    def _ingress_refusal(self) -> HttpRefused | None:
+        if self._runs_apps:
+            return self._headroom.refusal()
+        why = "the mesh has not readmitted it yet"
+        return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
+
     def gateway_notices(self) -> list[str]:
         mesh, record = self._mesh, self._mesh.ledger.state.mesh
         return gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
@@ -163,6 +179,8 @@ class Serving:
         """Answer people and their programs, and hold files for others."""
         if self._mesh.config.network.public_url:  # a node that is not readmitted yet may get its links only there
             await self._start_ingress(nursery)
+        elif not self._ingress_runs:
+            nursery.start_soon(self._start_ingress_late, nursery)
         await nursery.start(self._filing.run)
         nursery.start_soon(self._sleep.run)
         nursery.start_soon(self._sponsoring.run)
@@ -279,6 +297,7 @@ class Serving:
             peers=mesh.peers,
             server=mesh.server,
             headroom=self._headroom,
+            shed=self._ingress_refusal,
             rng=mesh.rng,
         )
         register_landing(mesh.server, self._local)

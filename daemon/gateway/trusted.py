@@ -13,6 +13,7 @@ from daemon.gateway.endpoints import GatewayEndpoints
 from daemon.gateway.settings import ingress_config, is_behind_edge
 from daemon.gateway.urls import gateway_scheme
 from daemon.telemetry.headroom import Headroom
+from mesh.http.server import Shed
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from scheduler.ingress.ingress import Ingress
@@ -29,12 +30,13 @@ def make_ingress(
     peers: Peers,
     server: RpcServer,
     headroom: Headroom,
+    shed: Shed,
     rng: random.Random,
 ) -> Ingress:
     endpoints = GatewayEndpoints(peers, is_behind_edge=is_behind_edge(config, addresses))
     gateway = endpoints.handle if config.network.public_url else None
     settings = ingress_config(config, addresses)
-    ingress = Ingress(settings, upstreams, rng, headroom.refusal, headroom.is_tight, gateway=gateway)
+    ingress = Ingress(settings, upstreams, rng, shed, headroom.is_tight, gateway=gateway)
     register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id))
     server.register(REPORT_DEMAND, partial(count_report, ingress))
     ingress.wake_app = partial(_wake_app, ledger)

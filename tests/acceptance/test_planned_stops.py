@@ -208,6 +208,8 @@ def test_cold_copies_of_all_homes_come_back_at_new_addresses(mesh: Cluster, thro
         if node is not chosen:
             ok(chosen, "nodes", "reach", node.name, node.addresses["mesh"])
     assert not any(node.status()["quorum"]["has_quorum"] for node in mesh.nodes), "copies wait for the operator"
+    status, _, body = chosen.get("web", timeout=60)
+    assert status == 503 and b"readmitted" in body, body
     done = ok(chosen, "recover", "--yes", mesh_id)
     assert "recovered the mesh" in done.out and "not back" not in done.err and "LOST" not in done.out + done.err, done
     data.check(mesh.nodes)

@@ -24,6 +24,8 @@ from mesh.versioned import Codec
 
 ASK_S = 1.0
 ASK_EVERY_S = 60.0
+RETRY_S = 5.0
+"""Replaces `ASK_EVERY_S` until a leader has answered once, because this node's own clock is used until then."""
 
 CLOCK = Codec()
 
@@ -71,11 +73,12 @@ class LeadersClock:
         if self._asked is None:
             return True
         asked, at = self._asked
-        return asked != leader or trio.current_time() - at >= ASK_EVERY_S
+        every_s = RETRY_S if self._ahead_ms is None else ASK_EVERY_S
+        return asked != leader or trio.current_time() - at >= every_s
 
     async def _ask(self, leader: NodeId) -> None:
         self._asked = leader, trio.current_time()
-        with suppress(FreecloudError):  # then what is known of it holds for another minute
+        with suppress(FreecloudError):  # the previous answer, if any, stays in use
             answer = await self._peers.call(leader, READ_CLOCK, ReadClock(), deadline=deadline_in(ASK_S))
             self._ahead_ms = answer.wall_ms - int(boottime() * 1000)
 

@@ -16,17 +16,22 @@ sharded AS MATERIALIZED (
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
     WHERE c.reloptions[1] LIKE 'shard_by=%')"""
 
+RELATIONS = """\
+relations AS MATERIALIZED (
+    SELECT table_schema::text, table_name::text, table_type::text FROM information_schema.tables
+    UNION ALL SELECT schemaname::text, matviewname::text, 'MATERIALIZED VIEW' FROM pg_catalog.pg_matviews)"""
+
 TABLES = f"""\
-WITH {SHARDED}
+WITH {RELATIONS}, {SHARDED}
 SELECT table_schema AS schema, table_name AS name,
     CASE WHEN sharding IS NULL THEN lower(table_type) ELSE 'sharded table' END AS type
-FROM information_schema.tables LEFT JOIN sharded USING (table_schema, table_name)
+FROM relations LEFT JOIN sharded USING (table_schema, table_name)
 WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""  # noqa: S608
 
 TABLES_IN_DETAIL = f"""\
-WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables), {SHARDED}
+WITH placed AS MATERIALIZED (SELECT * FROM pg_catalog.freecloud_tables), {RELATIONS}, {SHARDED}
 SELECT table_schema AS schema, table_name AS name, lower(table_type) AS type, strategy, slot_map, sharding
-FROM information_schema.tables LEFT JOIN placed USING (table_schema, table_name)
+FROM relations LEFT JOIN placed USING (table_schema, table_name)
     LEFT JOIN sharded USING (table_schema, table_name)
 WHERE table_schema NOT IN ('pg_catalog', 'information_schema') ORDER BY 1, 2"""  # noqa: S608
 

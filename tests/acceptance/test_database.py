@@ -301,6 +301,9 @@ def test_pg_dump_reads_one_node_and_pg_restore_fills_another(mesh: Cluster, post
     assert ask(second, "TABLE t", "--csv", "--database", "filled") == "id\n1\n"
     listed = second.run("db", "tables", "--verbose", "--database", "filled").out
     assert listed.split()[-3:] == ["whole", "{0}", "NULL"]
+    ask(second, "CREATE MATERIALIZED VIEW ids AS TABLE t", "--database", "filled")
+    for flags in ((), ("--verbose",)):
+        assert "materialized view" in second.run("db", "tables", *flags, "--database", "filled").out
 
 
 def test_what_pg_dump_wrote_is_a_database_again(mesh: Cluster, postgres: Postgres) -> None:

@@ -6,6 +6,7 @@ import trio
 
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.operations import Call, Operation, schema
+from daemon.api.views import observed
 from daemon.documents.files import FilesChecked
 from daemon.services import Services
 from mesh.errors import UsageError
@@ -16,6 +17,7 @@ from storage.objects.bloom import PART
 CHECK = schema((), read="boolean")
 
 TELL_EVERY_S = 1.0
+FIRST_CONTACT_S = 5.0
 
 
 async def check_files(call: Call) -> Lines[FilesChecked]:
@@ -25,8 +27,19 @@ async def check_files(call: Call) -> Lines[FilesChecked]:
     return Lines(lambda emit: _follow(call.services, emit, reads=read == "true"))
 
 
+async def _wait_for_first_contact(services: Services) -> None:
+    """Wait briefly for nodes that this one has not heard since it started, or their copies would count as missing."""
+    with trio.move_on_after(FIRST_CONTACT_S):
+        while any(
+            member.trusted and observed(services, member.node_id).state == "unknown"
+            for member in services.ledger.state.active_members().values()
+        ):
+            await services.pulse.wait_after(services.pulse.count)
+
+
 async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) -> None:
     """How far it is, now and then; the last line has all."""
+    await _wait_for_first_contact(services)
     tell_at = trio.current_time() + TELL_EVERY_S
 
     async def counted(count: Count, held: object) -> None:

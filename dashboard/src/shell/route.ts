@@ -2,9 +2,21 @@
 
 import { useMemo, useSyncExternalStore } from "react";
 
+const listeners = new Set<() => void>();
+
+// React renders between the listeners of a browser's own event, such as Back. With a listener for each component, a
+// screen that is about to be left could see the next route's query, and write its own route over it.
+function notifyAll(): void {
+  for (const listener of [...listeners]) listener();
+}
+
 function subscribe(listener: () => void): () => void {
-  addEventListener("hashchange", listener);
-  return () => removeEventListener("hashchange", listener);
+  listeners.add(listener);
+  if (listeners.size === 1) addEventListener("hashchange", notifyAll);
+  return () => {
+    listeners.delete(listener);
+    if (listeners.size === 0) removeEventListener("hashchange", notifyAll);
+  };
 }
 
 function split(): [path: string, search: string] {

@@ -54,7 +54,7 @@ export function TokenFields({ provider, token }: TokenFieldsProps) {
       {provider.rotates && (
         <Checkbox
           label="Rotate it automatically"
-          hint={`After 30 days freecloud replaces this token and revokes it at ${title}. Turn this off if you also use it elsewhere.`}
+          hint={`If ${title} allows it for this token, freecloud replaces it after 30 days and may revoke it. Turn this off if you also use it elsewhere.`}
           checked={token.rotate}
           onChange={(event) => token.change({ rotate: event.target.checked })}
         />

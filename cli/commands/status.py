@@ -76,7 +76,8 @@ def _quorum(quorum: Quorum) -> str:
         leader = f"{quorum['leader']} (known indirectly; {old})" if quorum["by_hearsay"] else quorum["leader"]
         return f"yes: leader {leader}, voters {voters}"
     count = len(quorum["reached"])
-    reached = f"{count} of {len(quorum['voters'])} voters reached ({', '.join(quorum['reached'])})"
+    names = f" ({', '.join(quorum['reached'])})" if count else ""
+    reached = f"{count} of {len(quorum['voters'])} voters reached{names}"
     if count >= quorum["needed"]:
         return f"NO leader yet: {reached}, {quorum['needed']} needed; {old}"
     return f"NO: {reached}, {quorum['needed']} needed; voters are {voters}; {old}"

@@ -11,7 +11,7 @@ from mesh.errors import InviteRefused, ProtocolError
 from mesh.link.bulk_conn import read_call
 from mesh.link.framing import END, MORE, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.link.mux import Mux
-from mesh.link.mux_events import MuxConfig, MuxEvent, NoticeReceived, ResetReason, StreamData
+from mesh.link.mux_events import ANSWERING_S, MuxConfig, MuxEvent, NoticeReceived, ResetReason, StreamData
 from mesh.link.priorities import Lane
 from mesh.link.unary import read_notice
 from mesh.names import MeshId
@@ -59,6 +59,7 @@ def frames(raw: bytes) -> None:
                 _act_on(mux, event, ended)
             for _ in range(how >> 4 if how & SLOW else 0):
                 mux.tick(now := now + (3.0 if how & DEAF else 0.5))
+            assert mux.time.doubtful_at() >= mux.time.last_heard + ANSWERING_S
     assert mux.statistics().streams <= CONFIG.streams_max + 1
     peer = FrameDecoder()
     list(peer.feed(sent + mux.take_frames(1 << 20)))

@@ -64,7 +64,8 @@ def _create(
 ) -> NodeAdded:
     def accept_cost(cost: str) -> bool:
         if not options.yes and not prompts.can_ask():
-            raise UsageError("this node may cost money", why=cost, hint="pass --yes to accept", code="service.cost")
+            why = cost.removesuffix(".")
+            raise UsageError("this node may cost money", why=why, hint="pass --yes to accept", code="service.cost")
         output.note(cost)
         return bool(options.yes) or prompts.confirm("Create the service?", default=False)
 

@@ -47,6 +47,7 @@ def test_a_token_is_shown_once_and_works_until_it_is_revoked(page, mesh):
 
     row.get_by_role("button", name="Revoke").click()
     dialog.get_by_role("button", name="Revoke").click()
+    expect(dialog).to_have_count(0)  # an open dialog hides all rows from role queries
     expect(row).to_have_count(0)
     assert _status(node, token, "/v1/buckets") == 401
 
@@ -136,5 +137,6 @@ def test_an_app_gets_its_secret_after_a_restart(page, mesh):
     page.get_by_role("button", name="Remove SIGNING_KEY of keeper").click()
     check_screen(page, "credentials-remove-secret")
     dialog.get_by_role("button", name="Remove secret").click()
+    expect(dialog).to_have_count(0)
     expect(page.get_by_role("row").filter(has_text="SIGNING_KEY")).to_have_count(0)
     node.client.delete("/v1/apps/keeper")

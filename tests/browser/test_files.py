@@ -85,6 +85,7 @@ def test_a_file_with_an_awkward_name_is_uploaded_downloaded_shared_and_deleted(p
     assert _download(page, "empty ü+%41.txt") == ("empty ü+%41.txt", b"")
     assert _share(page, AWKWARD) == PAGE
     _delete(page, AWKWARD)
+    expect(page.get_by_role("dialog")).to_have_count(0)  # an open dialog hides the page from role queries
     expect(page.get_by_role("row").filter(has_text=AWKWARD)).to_have_count(0)
     assert list(_objects(node, "awkward")) == ["empty ü+%41.txt"]
 
@@ -111,6 +112,7 @@ def test_keys_that_look_like_paths_address_their_own_objects(page, mesh):
         _choose(page, {"y": b"new"})
         expect(page.get_by_role("button", name="Delete y")).to_be_visible()
         _delete(page, "x")
+        expect(page.get_by_role("dialog")).to_have_count(0)
         expect(page.get_by_role("button", name="Delete x")).to_have_count(0)
         keys ^= {key, "".join(folders) + "y"}
         assert set(_objects(node, "paths")) == keys

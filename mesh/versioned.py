@@ -72,6 +72,7 @@ class Codec:
         self._limits = limits
         self._by_kind: dict[str, Kind] = {}
         self._by_class = _Kinds()
+        self._downgrades: dict[str, Mapping[int, Upgrade]] = {}
 
     @property
     def limits(self) -> Limits:
@@ -79,7 +80,11 @@ class Codec:
         return self._limits
 
     def message(
-        self, kind: str, version: int = 1, upgrades: Mapping[int, Upgrade] | None = None
+        self,
+        kind: str,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        downgrades: Mapping[int, Upgrade] | None = None,
     ) -> Callable[[type[T]], type[T]]:
         """Class decorator: gives a frozen dataclass its name and version on the wire.
 
@@ -87,6 +92,7 @@ class Codec:
             kind: The stable name, unique in this codec.
             version: Raised with every change of the fields.
             upgrades: For each older version, what turns its list of raw fields into the next version's.
+            downgrades: For `encode_oldest`, the inverse of each upgrade that does more than append fields.
         """
 
         def register(cls: type[T]) -> type[T]:
@@ -95,6 +101,8 @@ class Codec:
             entry = Kind(cls, kind, version, dict(upgrades or {}), self._encode_first, self._decode_first(cls))
             self._by_kind[kind] = entry
             self._by_class[cls] = entry
+            if downgrades:
+                self._downgrades[kind] = downgrades
             return cls
 
         return register
@@ -119,12 +127,13 @@ class Codec:
     def encode_oldest(self, message: object) -> bytes:
         """Encode a message in the oldest version that can hold it, so that older programs can read it.
 
-        A version can hold it if that version's upgrade appends exactly the values of the message's last fields.
+        A version can hold it if that version's upgrade restores exactly the values that it lacks.
         """
         entry = self._by_class[type(message)]
         kind, version, fields = msgpack.unpackb(self.encode(message))
         while (upgrade := entry.upgrades.get(version - 1)) is not None:
-            older = fields[: 2 * len(fields) - len(upgrade(list(fields)))]
+            downgrade = self._downgrades.get(kind, {}).get(version - 1)
+            older = downgrade(fields) if downgrade else fields[: 2 * len(fields) - len(upgrade(list(fields)))]
             if upgrade(list(older)) != fields:
                 break
             version, fields = version - 1, older

@@ -13,7 +13,7 @@ from daemon.untrusted.orders import Orders, PublicApp
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
-from scheduler.manifest.manifest import AUTOSCALE_LEVEL, Manifest, decode_manifest
+from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Manifest, Stop, decode_manifest
 from scheduler.planning.trust import may_run
 
 
@@ -51,6 +51,8 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     autoscaled = tuple(app for app in known if _current_manifest(state, app).autoscale is not None)
     if (member := state.members.get(node_id)) is None or member.feature_level < AUTOSCALE_LEVEL:
         autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
+    if member is None or member.feature_level < STOP_LEVEL:
+        plans = [replace(plan, stop=Stop()) for plan in plans]
     return Orders(tuple(plans), tuple(secrets), public, tuple(wildcard_suffixes(state)), tuple(private), autoscaled)
 
 

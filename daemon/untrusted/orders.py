@@ -14,6 +14,7 @@ from mesh.names import Role
 from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.transfer import BUNDLES, BundlePiece, FetchBundle
+from scheduler.manifest.manifest import add_stop
 from scheduler.runtimes.messages import ReplicaPlan
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
@@ -31,7 +32,12 @@ class PublicApp:
     domains: tuple[str, ...]  # all its exact host names, including those under wildcard suffixes
 
 
-@ORDERS.message("untrusted.orders", version=2, upgrades={1: lambda fields: [*fields, []]})
+@ORDERS.message(
+    "untrusted.orders",
+    version=3,
+    upgrades={1: lambda fields: [*fields, []], 2: lambda fields: [list(map(add_stop, fields[0])), *fields[1:]]},
+    downgrades={2: lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]]},
+)
 @dataclass(frozen=True, slots=True)
 class Orders:
     """Everything that one untrusted node is told about apps. It keeps them in memory only."""

@@ -49,6 +49,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         spa=manifest.spa,
         domains=manifest.domains,
         fails_fast=manifest.fails_fast,
+        stop=manifest.stop,
     )
 
 

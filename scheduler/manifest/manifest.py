@@ -31,6 +31,13 @@ AUTOSCALE_LEVEL = 18
 S3_LEVEL = 19
 """The feature level that adds access keys and `bucket`."""
 
+STOP_LEVEL = 22
+"""The feature level that adds `stop`."""
+
+GRACE_S_MAX = 600.0
+EXCLUSIVE_GRACE_S = 3.0
+"""The longest grace period of an exclusive replica, which must be dead before the leader places its successor."""
+
 MIB = 1024 * 1024
 STATIC = "static"
 CRON_TIMEOUT_S = 600.0
@@ -114,6 +121,14 @@ class Restart:
 
 
 @dataclass(frozen=True, slots=True)
+class Stop:
+    """The `stop` block: the signal that every process gets, and the time until the remaining ones are killed."""
+
+    signal: str = "SIGTERM"  # by name, because the numbers differ between architectures
+    grace_s: float = 10.0
+
+
+@dataclass(frozen=True, slots=True)
 class CronJob:
     name: str
     schedule: str  # five fields, UTC
@@ -148,7 +163,14 @@ def _add_autoscale(fields: list[Any]) -> list[Any]:
     return [*fields, None]
 
 
-@MANIFEST.message("app.manifest", version=4, upgrades={1: _add_app_kinds, 2: _add_public_and_hosted, 3: _add_autoscale})
+def add_stop(fields: list[Any]) -> list[Any]:
+    """Upgrade the stored fields of a manifest or a replica's plan from before `stop`."""
+    return [*fields, ["SIGTERM", 10.0]]
+
+
+@MANIFEST.message(
+    "app.manifest", version=5, upgrades={1: _add_app_kinds, 2: _add_public_and_hosted, 3: _add_autoscale, 4: add_stop}
+)
 @dataclass(frozen=True, slots=True)
 class Manifest:
     name: str
@@ -179,6 +201,7 @@ class Manifest:
     public: bool = False  # gateways serve it
     hosted: bool = False  # `untrusted: hosted`: may run on hosted nodes, with its secrets; `untrusted` is then False
     autoscale: Autoscaling | None = None
+    stop: Stop = Stop()
 
     @property
     def scales_to_zero(self) -> bool:
@@ -239,6 +262,7 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    _require_level({"stop": manifest.stop != Stop()}, level, STOP_LEVEL)
     _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
     _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)

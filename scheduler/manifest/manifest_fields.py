@@ -159,7 +159,7 @@ def pairs_of(node: Node, path: str, count_max: int) -> tuple[tuple[Scalar, Node]
 def show_duration(seconds: float) -> str:
     if seconds >= 3600 and seconds % 3600 == 0:
         return f"{seconds / 3600:g}h"
-    return f"{seconds * 1000:g}ms" if seconds < 1 else f"{seconds:g}s"
+    return f"{seconds * 1000:g}ms" if 0 < seconds < 1 else f"{seconds:g}s"
 
 
 def _seconds(node: Node, path: str, text: str) -> float:

@@ -38,6 +38,7 @@ from scheduler.manifest.manifest_fields import (
     pairs_of,
     text_of,
 )
+from scheduler.manifest.stop import read_stop
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, describe, mistake, read_tree
 
 TEXT_BYTES_MAX = 64 * 1024
@@ -53,7 +54,7 @@ RUNTIMES_LATER = ("docker", "podman", "nomad", "kubernetes")
 KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
-    "release_command", "cron", "domains", "public", "autoscale", "bucket",
+    "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop",
 )  # fmt: skip
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -111,6 +112,7 @@ def parse(text: str) -> Manifest:
         deadline_set=(rollout := _section(top, "rollout", _ROLLOUT_KEYS)) is not None and rollout.has("deadline"),
         public=top.flag("public", False),
         hosted=hosted,
+        stop=read_stop(top, runtime, exclusive),
     )
     if manifest.untrusted and manifest.secrets:
         raise mistake(

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import field
 from typing import Any
 
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
+from scheduler.manifest.manifest import Stop, add_stop
 
 RUNTIME = Codec()
 """The codec of everything below."""
@@ -42,7 +44,7 @@ def _with_app_kinds(plan: list[Any]) -> list[Any]:
     return [*plan, False, "", ".", False, [], False]
 
 
-@RUNTIME.message("runner.plan", version=3, upgrades={2: _with_app_kinds})
+@RUNTIME.message("runner.plan", version=4, upgrades={2: _with_app_kinds, 3: add_stop})
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
     """All that is needed to run one replica, taken from its assignment, release and manifest; secrets by name only."""
@@ -70,6 +72,7 @@ class ReplicaPlan:
     spa: bool = False
     domains: tuple[str, ...] = ()
     fails_fast: bool = False  # see `Manifest.fails_fast`
+    stop: Stop = field(default_factory=Stop)
 
     @property
     def installs_node(self) -> bool:
@@ -86,7 +89,12 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
     return [_with_app_kinds(plan), *rest]
 
 
-@RUNTIME.message("runner.record", version=3, upgrades={1: _with_start_s_max, 2: _record_with_app_kinds})
+@RUNTIME.message(
+    "runner.record",
+    version=4,
+    upgrades={1: _with_start_s_max, 2: _record_with_app_kinds, 3: lambda fields: [add_stop(fields[0]), *fields[1:]]},
+    downgrades={3: lambda fields: [fields[0][:-1], *fields[1:]]},
+)
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:
     """A replica's own file in its folder: what a restarted daemon needs to find it again."""

@@ -6,6 +6,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
+import msgpack
 import pytest
 
 from daemon.untrusted.held_orders import HeldOrders
@@ -15,7 +16,7 @@ from daemon.untrusted.remote_apps import FETCHES_MAX, RemoteApps
 from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
-from scheduler.manifest.manifest import AUTOSCALE_LEVEL, Autoscaling, Manifest
+from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Autoscaling, Manifest, Stop
 from tests.unit.daemon.untrusted_mesh import HOSTED, PLAIN, TRUSTED, assign, decrypt, set_secrets, three_members
 
 SHOP = Manifest("shop", "serve", secrets=("KEY", "database:shop"), hosted=True)
@@ -77,6 +78,19 @@ def test_autoscaled_apps_are_named_only_to_a_node_that_can_read_the_field(level:
     state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=level)
     orders = orders_for(state, PLAIN, decrypt)
     assert ([plan.app for plan in orders.replicas], orders.autoscaled) == (["open"], named)
+
+
+@pytest.mark.parametrize(
+    ("level", "form", "stop"), [(STOP_LEVEL - 1, (1, 23), Stop()), (STOP_LEVEL, (3, 24), Stop("SIGINT", 30.0))]
+)
+def test_stop_is_sent_only_to_a_node_that_can_read_it(level: int, form: tuple[int, int], stop: Stop):
+    state = three_members()
+    assign(state, replace(OPEN, stop=Stop("SIGINT", 30.0)), PLAIN)
+    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=level)
+    encoded = ORDERS.encode_oldest(orders_for(state, PLAIN, decrypt))
+    _, version, ([plan], *_) = msgpack.unpackb(encoded)
+    assert (version, len(plan)) == form
+    assert ORDERS.decode(encoded, Orders).replicas[0].stop == stop
 
 
 def test_the_highest_epoch_and_index_win():

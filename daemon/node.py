@@ -25,6 +25,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.log.disk import RealDisk
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
+from consensus.timing import TIMINGS
 from daemon.api.clock import wall_ms
 from daemon.cluster.eviction import Hearsay
 from daemon.cluster.fencing import NotTrusted
@@ -83,6 +84,7 @@ class Node:
 
     def __init__(self, config: Config, home: Home, listeners: Listeners, ready: Ready, story: str = "") -> None:
         self._config = config
+        self._timing = TIMINGS[config.network.timing]
         self._home = home
         self._listeners = listeners
         self._ready = ready
@@ -197,6 +199,7 @@ class Node:
         self._gossip = Gossip(
             GossipConfig(
                 address=self._config.advertise or self._listeners.addresses["mesh"],
+                profile=self._timing.gossip,
                 exchanges_max=self._config.limits.gossip_exchanges,
             ),
             self.identity,
@@ -260,7 +263,7 @@ class Node:
             rng=self._rng,
             wall_ms=wall_ms,
             contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
-            config=for_ledger(self._config.limits),
+            config=self._timing.apply(for_ledger(self._config.limits)),
             doubt=self._registration.doubt,
             state=self._ledger_story.new_state([self._index, self._store]),
         )
@@ -305,7 +308,7 @@ class Node:
             self._peers,
             self._server,
             open_part=self._open_index,
-            config=for_ledger(self._config.limits),
+            config=self._timing.apply(for_ledger(self._config.limits)),
             rng=self._rng,
             wall_ms=wall_ms,
         )

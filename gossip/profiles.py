@@ -1,13 +1,15 @@
-"""The timing of the protocol as three named profiles, each constant with its reason.
+"""The protocol's two timing profiles, each constant with its reason.
 
-A mesh picks one profile and that is all there is to choose: the constants were weighed against each other, and one
-changed alone (a timeout over the interval, a suspicion shorter than a round) makes false deaths.
+A node chooses a whole profile with its `timing` setting. The constants depend on each other: a timeout above the
+interval, or a suspicion shorter than a round, would declare live members dead.
 
 Source: SWIM (DSN'02) §4; Lifeguard (DSN'18) §III for the suspicion factors; memberlist's three configurations for
 what others chose, named where we differ.
 """
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 from mesh.dataclass import dataclass
 from mesh.machine import PATIENCE_S
@@ -36,7 +38,7 @@ RETRANSMIT_FACTOR = 4
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """How patient a mesh is. Every time in seconds; every interval is stretched by local health where noted."""
+    """One node's intervals and timeouts. Every time in seconds; every interval is stretched by local health where noted."""
 
     name: str
     probe_interval_s: float  # one member probed per interval; × (awareness + 1)
@@ -70,36 +72,13 @@ LAN = Profile(
     awareness_start=2,
 )
 
-LOCAL = Profile(
-    name="local",  # several nodes on one machine: no loss, but all of them starve together
-    probe_interval_s=1.0,
-    probe_timeout_s=0.5,  # memberlist: 0.2. Five daemons on two cores were seen to stand still for 0.3 s
-    urgent_round_s=0.75,
-    suspicion_factor=1.5,
-    suspicion_stretch=4.0,
-    gossip_interval_s=0.1,
-    gossip_fanout=3,
-    push_pull_interval_s=15.0,
-    lost_probe_interval_s=1.0,
-    unknown_down_s=5.0,
-    slow_facts_s=10.0,
-    awareness_start=1,
-)
-
-WAN = Profile(
-    name="wan",  # home links and free hosts: 300 ms round trips, bursts of loss, bufferbloat
-    probe_interval_s=3.0,
-    probe_timeout_s=1.5,  # memberlist: 3 of 5. Ten times a bad round trip
-    urgent_round_s=2.5,
-    suspicion_factor=2.0,
-    suspicion_stretch=5.0,
-    gossip_interval_s=0.5,
-    gossip_fanout=4,
-    push_pull_interval_s=60.0,
-    lost_probe_interval_s=5.0,
+WAN = replace(
+    LAN,
+    name="wan",  # slow machines, home links and free hosts: stalls, 300 ms round trips, bursts of loss
+    probe_interval_s=2.0,
+    probe_timeout_s=1.0,
+    urgent_round_s=1.5,
+    suspicion_factor=2.0,  # a confirmed suspicion lasts 4 s; one accuser alone waits 16 s
     unknown_down_s=30.0,
-    slow_facts_s=20.0,
-    awareness_start=3,
 )
-
-PROFILES = {profile.name: profile for profile in (LAN, LOCAL, WAN)}
+"""Waits longer than `LAN`, but spreads updates as quickly: a `LAN` member must get a refutation in its own time."""

@@ -11,7 +11,7 @@ from math import inf
 
 from gossip.awareness import Awareness
 from gossip.probe import Probe
-from gossip.profiles import Profile
+from gossip.profiles import LAN, Profile
 from mesh.names import NodeId
 
 RELAYS_MAX = 256
@@ -120,7 +120,8 @@ class Rounds:
         if len(self._relays) >= RELAYS_MAX:
             return None
         sequence = self.next_sequence()
-        nack_at = now + self._profile.probe_timeout_s * NACK_SHARE
+        # The requester may have the shorter profile, and counts a late nack against its own health.
+        nack_at = now + min(self._profile.probe_timeout_s, LAN.probe_timeout_s) * NACK_SHARE
         forget_at = now + self._profile.probe_timeout_s * 4  # a late ack still helps a requester that doubts itself
         self._relays[sequence] = Relay(requester, requester_sequence, target, nack_at, forget_at, source)
         return sequence

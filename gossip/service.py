@@ -68,7 +68,7 @@ class GossipConfig:
 
     Args:
         address: host:port where the other members' datagrams reach this node.
-        profile: How patient the mesh is; the same on all nodes.
+        profile: This node's intervals and timeouts. Other members may use another profile.
         exchanges_max: That this node has begun at a time.
     """
 

@@ -43,6 +43,7 @@ def run(options: argparse.Namespace) -> int:
             "addresses": ", ".join(f"{key} {value}" for key, value in node["addresses"].items()),
             "mesh": mesh["id"][:8] if mesh["id"] is not None else "not known yet",
             "quorum": _quorum(quorum),
+            **({} if node.get("timing", "default") == "default" else {"timing": node["timing"]}),
             "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
             "peers": _sees(status["sees"]),
             **version_fields(status),

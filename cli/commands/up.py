@@ -32,7 +32,7 @@ FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
-    *("public_url", "stun", "webrtc", "discovery", "peers"),
+    *("public_url", "stun", "webrtc", "discovery", "timing", "peers"),
 )
 
 
@@ -127,6 +127,9 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--stun", metavar="HOST[:PORT]", help="STUN server for direct links through NAT (default: none)")
     group.add_argument("--webrtc", metavar="MODE", help="replace relayed links by WebRTC: auto (default) or none")
     group.add_argument("--discovery", metavar="MODE", help="find moved nodes on the LAN: mdns (default) or none")
+    group.add_argument(
+        "--timing", metavar="PROFILE", help="failure timeouts: default, or patient for slow machines and distant links"
+    )
 
 
 def run(options: argparse.Namespace) -> int:

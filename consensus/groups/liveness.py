@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from math import floor
 
 from consensus.groups.sleeping import SleepingGroup
-from consensus.replica.group_effects import Mode
+from consensus.replica.group_effects import STALL_S, Mode
 from mesh.dataclass import dataclass
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
@@ -24,7 +24,7 @@ from mesh.versioned import Codec, Limits
 
 TELL_EVERY_S = 1.0
 SILENT_S = 1.7
-"""A notice is overdue by an election timeout; with the election that makes less than three seconds, also with two."""
+"""With the default timing, a notice is then overdue by an election timeout, and failover takes less than 3 s."""
 
 COMPARE_EVERY_S = 3.0
 
@@ -88,8 +88,9 @@ class LivenessOutput:
 class Liveness:
     """Of one node."""
 
-    def __init__(self, me: NodeId) -> None:
+    def __init__(self, me: NodeId, stall_s: float = STALL_S) -> None:
         self._me = me
+        self._silent_s = SILENT_S + (stall_s - STALL_S)
         self._groups: dict[int, SleepingGroup] = {}
         self._neighbours: Sequence[NodeId] = ()
         self._turn = 0
@@ -184,7 +185,7 @@ class Liveness:
         )
 
     def next_deadline(self) -> float:
-        return min(self._tell_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + SILENT_S)
+        return min(self._tell_at, self._compare_at, min(self._heard.values(), default=ASLEEP) + self._silent_s)
 
     def tick(self, now: float) -> None:
         if now >= self._tell_at:
@@ -195,7 +196,7 @@ class Liveness:
             if self._neighbours:
                 to = self._neighbours[self._turn % len(self._neighbours)]
                 self._send.append((to, Notice(Compare(self._copies()))))
-        for silent in [node_id for node_id, at in self._heard.items() if now >= at + SILENT_S]:
+        for silent in [node_id for node_id, at in self._heard.items() if now >= at + self._silent_s]:
             del self._heard[silent]
             self._level.pop(silent, None)
             for number, group in self._groups.items():

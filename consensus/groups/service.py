@@ -85,7 +85,7 @@ class Groups:
         self._by_number: dict[int, HostedGroup] = {}
         self._parts: dict[int, RestingPart] = {}
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
-        self._liveness = Liveness(me.node_id)
+        self._liveness = Liveness(me.node_id, config.stall_s)
         self._sleep = Sleep(patient=True)
         self._unlooked: dict[int, HostedGroup] = {}  # their stewards have not seen what has changed
         self._steward_at = self._rest_at = ASLEEP

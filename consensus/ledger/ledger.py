@@ -107,7 +107,7 @@ class Ledger:
         for part in (parts := self.state.stored_parts).values():
             part.on_damage = self.end_with
         self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
-        self.host = Host(log, snapshots, peers, server)  # it runs all other groups, too
+        self.host = Host(log, snapshots, peers, server, config.stall_s)  # it runs all other groups, too
         self._make_requests(server, rng, wall_ms, config.pending_max)
         told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
         self.host.add(Seat(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))

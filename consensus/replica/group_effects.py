@@ -96,6 +96,10 @@ PeerFacts = Callable[[NodeId], PeerFact | None]
 """The agreed state's word on a node; None if it has none."""
 
 
+STALL_S = 0.5
+"""The default of `GroupConfig.stall_s`."""
+
+
 @dataclass(frozen=True, slots=True)
 class GroupConfig:
     """The constants of a group.
@@ -110,6 +114,7 @@ class GroupConfig:
             restarted node knows its members, and hence whom to trust, before there is a leader.
         pending_max: Proposals waiting for their result here.
         lost_s: A replica that heard no leader for so long asks its peers whether the group went on without it.
+        stall_s: A leader whose event loop stalls for this long steps down, and a follower allows its leader as much.
         piece_bytes: Of a snapshot on its way to somebody else.
     """
 
@@ -122,6 +127,7 @@ class GroupConfig:
     commit_note_s: float = 0.5
     pending_max: int = 1024
     lost_s: float = 3.0
+    stall_s: float = STALL_S
     piece_bytes: int = PIECE_BYTES
 
 

@@ -22,7 +22,7 @@ from consensus.replica.group import Group
 from consensus.replica.group_effects import GroupOutput, SaveSnapshot, Settled
 from consensus.replica.host_pulls import Pulls
 from consensus.replica.pull import Pull
-from consensus.replica.slowness import LATE_S, Slowness
+from consensus.replica.slowness import Slowness
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
 from mesh.loop.clock import reader
@@ -36,8 +36,8 @@ MESSAGE: Method[Envelope, None] = Method(
     "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE
 )
 
-LAG_S_MAX = 0.5
-"""A loop that wakes so late would miss heartbeats: it gives up leadership."""
+ROUND_TRIP_S_MAX = 0.5
+"""A longer round trip over one link is attributed to a stall, and does not widen the election timeouts."""
 
 ROUND_TRIP_EVERY_S = 2.0
 
@@ -54,7 +54,7 @@ class HostStatistics:
     messages_forged: int
     pulls_served: int
     lag_ms_max: int
-    stood_still: int  # how often, for longer than `LAG_S_MAX`
+    stood_still: int  # how often, for longer than `GroupConfig.stall_s`
     read_only: bool
 
 
@@ -80,9 +80,12 @@ class Host:
         snapshots: Of the groups' state machines.
         peers: How messages travel.
         server: Where the methods of this module are registered.
+        stall_s: See `GroupConfig`.
     """
 
-    def __init__(self, store: LogStore, snapshots: SnapshotStore, peers: Peers, server: RpcServer) -> None:
+    def __init__(
+        self, store: LogStore, snapshots: SnapshotStore, peers: Peers, server: RpcServer, stall_s: float
+    ) -> None:
         self.store = store
         self.snapshots = snapshots
         self._peers = peers
@@ -102,7 +105,8 @@ class Host:
         self._unsent = self._forged = 0
         self._lag_s_max = 0.0
         self._stood_still = 0
-        self._slowness = Slowness()
+        self._stall_s = stall_s
+        self._slowness = Slowness(stall_s)
         self._failure: Exception | None = None  # of a group, met while a message was taken
         server.register(MESSAGE, self._take_message)
 
@@ -244,14 +248,14 @@ class Host:
         if lag_s <= 0.0:
             return
         leading = [seat for seat in self._timed.values() if seat.group.is_leader]
-        if lag_s > LAG_S_MAX:
+        if lag_s > self._stall_s:
             self._stood_still += 1
             self._fed.update(self._timed)
             for seat in self._timed.values():
                 seat.group.step_down(now, "this node's event loop stalled")
             return
         self._slowness.note(now, lag_s, leads=bool(leading))
-        if leading and lag_s > LATE_S and self._slowness.gives_up(now):
+        if leading and lag_s > self._slowness.late_s and self._slowness.gives_up(now):
             for seat in leading:
                 seat.group.transfer(now)
                 self._fed[seat.number] = seat
@@ -266,7 +270,7 @@ class Host:
         """Return the round trip to a peer, or 0 if it is unknown or so long that it must come from a stall."""
         trip_s = self._peers.rtt_s(peer)
         legs = 2 if self._peers.is_relayed(peer) else 1
-        return trip_s if trip_s < legs * LAG_S_MAX else 0.0
+        return trip_s if trip_s < legs * ROUND_TRIP_S_MAX else 0.0
 
     def _go_on(self) -> None:
         """Carry out what the groups want done: first what others wait for, then the disk's part, then the rest."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections import deque
 
+from consensus.replica.group_effects import STALL_S
+
 TIMERS = 24
 """Of a leader at rest: four seconds of heartbeats. One that is at work has many more, and is late for each of them."""
 
@@ -24,9 +26,10 @@ count: where it is the work of leading that makes a node slow, leadership would 
 
 
 class Slowness:
-    """The timers of one loop."""
+    """The timers of one loop. A node that tolerates longer stalls also tolerates more lateness."""
 
-    def __init__(self) -> None:
+    def __init__(self, stall_s: float = STALL_S) -> None:
+        self.late_s = LATE_S * stall_s / STALL_S
         self._late: deque[float] = deque(maxlen=TIMERS)
         self._pause_s = AGAIN_S
         self._not_before = 0.0
@@ -36,7 +39,7 @@ class Slowness:
     def note(self, now: float, late_s: float, *, leads: bool) -> None:
         """A timer fired so late."""
         self._late.append(late_s)
-        self._punctual = self._punctual + 1 if leads and late_s < LATE_S else 0
+        self._punctual = self._punctual + 1 if leads and late_s < self.late_s else 0
         if self._punctual == 1:
             self._punctual_since = now
         elif self._punctual >= TIMERS and now - self._punctual_since >= HEALTHY_S:
@@ -44,7 +47,7 @@ class Slowness:
 
     def gives_up(self, now: float) -> bool:
         """Whether somebody else should lead; True counts as done, and is not said again until a pause is over."""
-        if len(self._late) < TIMERS or sum(self._late) < TIMERS * LATE_S or now < self._not_before:
+        if len(self._late) < TIMERS or sum(self._late) < TIMERS * self.late_s or now < self._not_before:
             return False
         if now > self._not_before + AGAIN_S_MAX:
             self._pause_s = AGAIN_S

@@ -52,6 +52,7 @@ def status_document(services: Services) -> Status:
             "addresses": services.addresses,
             "sandbox": services.sandbox,
             "sandbox_problems": _sandbox_problems(services),
+            "timing": services.config.network.timing,
             "trusted": True,
             "memory_used_bytes": services.headroom.memory_bytes(),
             "disk_used_percent": round(services.headroom.disk_use().used_percent, 1),

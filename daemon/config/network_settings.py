@@ -1,4 +1,4 @@
-"""A node's settings for reaching other networks: its public URL, WebRTC and discovery on the LAN.
+"""A node's settings for reaching other networks: its public URL, WebRTC, discovery on the LAN and timing.
 
 A restart keeps those that came from a flag or a variable, as it keeps the node's addresses. `off` clears one.
 """
@@ -14,12 +14,15 @@ from mesh.errors import UsageError
 from mesh.security.validation import check_address, is_host
 from mesh.transports.address import parse_public_url
 
-NETWORK_SETTINGS = ("public_url", "trusted_proxies", "stun", "webrtc", "discovery")
+NETWORK_SETTINGS = ("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing")
 REMEMBERED = "network.json"
 
 STUN_PORT = 3478
 SWITCHES = {"webrtc": "auto", "discovery": "mdns"}
 """The settings that are either on, with this value, or `none`."""
+
+TIMING_NAMES = ("default", "patient")
+"""The profiles of `consensus.timing`, which commands and untrusted nodes do not import."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +32,7 @@ class NetworkSettings:
     stun: str = ""  # HOST:PORT
     webrtc: bool = True
     mdns: bool = True
+    timing: str = "default"
     remembered: tuple[tuple[str, str], ...] = ()
 
 
@@ -42,7 +46,7 @@ def load_network_settings(
     """
     given = given_values(NETWORK_SETTINGS, flags, environment, paths=())
     stored = read_remembered(
-        home / REMEMBERED, NETWORK_SETTINGS, "public_url, trusted_proxies, stun, webrtc and discovery"
+        home / REMEMBERED, NETWORK_SETTINGS, "public_url, trusted_proxies, stun, webrtc, discovery and timing"
     )
     remembered = {name: value for name, value in stored.items() if name not in toml} | given
     remembered |= {name: "none" for name in SWITCHES if remembered.get(name) == OFF}  # `off` must not clear these
@@ -56,6 +60,7 @@ def load_network_settings(
         stun=_stun(stun) if stun else "",
         webrtc=_is_on("webrtc", values.get("webrtc", "")),
         mdns=_is_on("discovery", values.get("discovery", "")),
+        timing=_timing(values.get("timing", "")),
         remembered=to_remember(remembered),
     )
 
@@ -68,6 +73,14 @@ def _is_on(name: str, value: object) -> bool:
     if value not in ("", True, SWITCHES[name], False, OFF, "none"):
         raise UsageError(f"invalid {name} setting {str(value)[:80]!r}", hint=f"use {SWITCHES[name]} or none")
     return value in ("", True, SWITCHES[name])
+
+
+def _timing(value: object) -> str:
+    if value in ("", OFF):
+        return "default"
+    if value not in TIMING_NAMES:
+        raise UsageError(f"invalid timing setting {str(value)[:80]!r}", hint=f"use {' or '.join(TIMING_NAMES)}")
+    return str(value)
 
 
 def _stun(text: str) -> str:

@@ -60,6 +60,7 @@ class ThisNode(TypedDict):
     addresses: Addresses  # Its listening addresses
     sandbox: str  # App sandbox: bubblewrap, uid, landlock or none; may end in ", open network"
     sandbox_problems: NotRequired[list[SandboxProblem]]  # Why it has no stronger sandbox; absent on an untrusted node
+    timing: NotRequired[str]  # Its timing profile: default or patient; absent on an untrusted node
     trusted: bool  # False if it stores only encrypted chunks and has no access to the cluster state
     memory_used_bytes: int  # Memory used by the daemon
     disk_used_percent: float  # Usage of the disk that holds its state directory

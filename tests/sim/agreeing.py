@@ -68,7 +68,7 @@ class Agreeing(Seated):
         assert all(isinstance(part, StoredPart) for part in self.parts.values())
         self._epoch_found = recovered.epoch
         self.group = Group(
-            group_config(world.options),
+            group_config(world.options, host.name),
             mark_of(node_id(host.name), self.boot, self.start.follows),
             group=LEDGER_GROUP,
             mesh_id=MESH,

@@ -18,7 +18,7 @@ from gossip.anti_entropy import Conversation
 from gossip.events import RecordChanged
 from gossip.messages import PushPull, PushPullReply, StreamAnswer, StreamProbe, decode_packet
 from gossip.outbox import Exchange, Output, ProbeByStream, Send
-from gossip.profiles import LAN, Profile
+from gossip.profiles import LAN, WAN, Profile
 from gossip.record import NodeRecord
 from gossip.seal import KeyRing, Seal
 from gossip.swim import Swim
@@ -48,8 +48,10 @@ def verify(public_key: bytes, domain: bytes, message: bytes, signature: bytes) -
     return True
 
 
-def profile_of(options: Options) -> Profile:
-    """The seed's constants as a profile."""
+def profile_of(options: Options, node: str) -> Profile:
+    """Return the seed's constants as a profile, or the product's own for a patient node."""
+    if node in options.patient_nodes:
+        return WAN
     constants = options.constants
     return Profile(
         name="sim",
@@ -99,7 +101,7 @@ class Gossiping:
         me = node_id(host.name)
         self.swim = self.machine(
             me,
-            profile_of(world.options),
+            profile_of(world.options, host.name),
             address=address_of(world, host.name),
             boot_counter=boot_counter,
             boot_nonce=boot_nonce,
@@ -113,7 +115,7 @@ class Gossiping:
             KeyRing(()), me=me, boot_counter=boot_counter, boot_nonce=boot_nonce, is_member=self.swim.is_member
         )
         self._openings = Openings(host.name, self._seal)
-        self._witness = GossipWitness(world, host, self.swim, profile_of(world.options), names, said)
+        self._witness = GossipWitness(world, host, self.swim, profile_of(world.options, host.name), names, said)
         self.due = self.swim.next_deadline()  # as of the last `perform`
         self.changed: Callable[[], None] = lambda: None  # called at every event
         self.answers: Callable[[PushPull, PushPullReply], PushPullReply] | None = None  # instead of the honest ones

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from consensus.raft.config import RaftConfig
 from consensus.replica.group_effects import GroupConfig
+from consensus.timing import PATIENT
 from tests.sim.options import Options
 
 ENTRY_BYTES_MAX = 16 * 1024
 
 
-def group_config(options: Options) -> GroupConfig:
-    """The seed's constants."""
+def group_config(options: Options, node: str = "") -> GroupConfig:
+    """Return the seed's constants, with the timing profile of this node."""
     constants = options.constants
-    return GroupConfig(
+    config = GroupConfig(
         raft=RaftConfig(
             heartbeat_s=constants.heartbeat_s,
             election_min_s=constants.election_s_min,
@@ -35,3 +36,4 @@ def group_config(options: Options) -> GroupConfig:
         pending_max=constants.pending_max,
         piece_bytes=constants.chunk_bytes,
     )
+    return PATIENT.apply(config) if node in options.patient_nodes else config

@@ -22,6 +22,7 @@ from mesh.names import NodeId
 from storage.index.index_entries import FILES, MakeBucket
 from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer, Propose
+from tests.sim.group_config import group_config
 from tests.sim.history import Outcome
 from tests.sim.host import Host
 from tests.sim.hosted import Hosted
@@ -59,7 +60,7 @@ class Grouping:
         self.hosted: dict[int, Hosted] = {}
         """By slot."""
         self._by_number: dict[int, Hosted] = {}
-        self._liveness = Liveness(self._me)
+        self._liveness = Liveness(self._me, group_config(world.options, host.name).stall_s)
         self._unlooked: set[int] = set()  # slots whose stewards have not seen what has changed
         self._followed = (-1, -1)  # what the ledger was, the last time
         self._is_behind = self._is_named = self._is_telling = False

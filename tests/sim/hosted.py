@@ -62,7 +62,7 @@ class Hosted(Seated):
         recovered = self.store.recovered(record.number)
         self._epoch_found = recovered.epoch
         self.group = SleepingGroup(
-            group_config(world.options),
+            group_config(world.options, host.name),
             mark_of(self._me, ledger.boot, ledger.start.follows),
             record,
             mesh_id=MESH,

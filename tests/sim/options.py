@@ -169,6 +169,7 @@ class Options:
     is_of_files: bool = False  # see `FILES_FROM`
     is_of_tables: bool = False  # see `TABLES_FROM`
     slots: tuple[int, ...] = ()  # of the groups that buckets lie in, by turns; 0: the ledger, where old ones stay
+    patient_nodes: tuple[str, ...] = ()  # the nodes with `timing = patient`
 
     def text(self) -> str:
         """One line a field, for the head of a printed trace."""

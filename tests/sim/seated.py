@@ -28,7 +28,7 @@ from consensus.raft.outputs import Outgoing, ReadReady, Refusal
 from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Fenced, GroupOutput, SaveSnapshot, Settled
-from consensus.replica.host import LAG_S_MAX, ROUND_TRIP_EVERY_S
+from consensus.replica.host import ROUND_TRIP_EVERY_S, ROUND_TRIP_S_MAX
 from consensus.replica.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from mesh.errors import DiskError, FreecloudError, UnavailableError
 from mesh.names import MeshId, NodeId
@@ -104,6 +104,7 @@ class Seated(ABC):
         self._label = host.name + suffix  # in the trace
         self._witness = RaftWitness(world, self._label, self.life, oracle, names)
         self._rng = random.Random(f"{world.options.seed}:life:{self.life}")
+        self._stall_s = group_config(world.options, host.name).stall_s
         self._encode_share = world.options.encode
         self._is_fetching = self._is_read_only = False
         self._foreign: set[NodeId] = set()  # who has another history than the one that a file is wanted of
@@ -182,7 +183,7 @@ class Seated(ABC):
     def wake(self) -> None:
         """It is time, or was: a loop that stood still for long gives up leadership."""
         now = self.now()
-        if now - max(self.group.next_deadline(), self._slept_at) > LAG_S_MAX:
+        if now - max(self.group.next_deadline(), self._slept_at) > self._stall_s:
             self.group.step_down(now, "this node's loop stood still")
         self._slept_at = now
         if now - self._measured_at >= ROUND_TRIP_EVERY_S:
@@ -200,7 +201,7 @@ class Seated(ABC):
         """To the farthest voter; one that seems to be away does not count."""
         voters = [self._names[voter] for voter in self.group.configuration.all_voters()]
         trips = [self._world.network.round_trip_s(self._host.name, name) for name in voters if name != self._host.name]
-        return max((trip for trip in trips if trip < LAG_S_MAX), default=0.0)
+        return max((trip for trip in trips if trip < ROUND_TRIP_S_MAX), default=0.0)
 
     def catch_up(self) -> None:
         """Somebody speaks of whom this copy knows nothing."""

@@ -17,7 +17,7 @@ from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLe
 from gossip.link_packets import LINK_PACKET, LINK_PACKETS_LEVEL
 from gossip.members import MemberState
 from gossip.outbox import Exchange, Send
-from gossip.profiles import LOCAL
+from gossip.profiles import LAN
 from gossip.record import first_version
 from gossip.seal import GossipKey, KeyRing
 from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
@@ -27,7 +27,7 @@ from tests.unit.mesh.nodes import Node, make_nodes, running
 from tests.unit.mesh.test_lines import until as poll
 
 QUICK = replace(
-    LOCAL,
+    LAN,
     probe_interval_s=0.2,
     probe_timeout_s=0.1,
     urgent_round_s=0.15,

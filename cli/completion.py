@@ -104,7 +104,7 @@ def run(options: argparse.Namespace) -> int:
         document: Completion = {"shell": options.shell, "script": SCRIPT}
         output.result(document)
     else:
-        output.line(SCRIPT.rstrip("\n"))
+        output.write(SCRIPT.rstrip("\n") + "\n")
     return 0
 
 

@@ -3,6 +3,7 @@
 `guard_terminals` makes stdout and stderr escape control characters when they are terminals, so a command cannot send
 an escape sequence by mistake, whether it writes text or bytes. Only `write` (colours) and `Progress` bypass the guard.
 Data written to a pipe or a file stays exact. Tables and messages are escaped there too: they usually end on a screen.
+That includes line breaks, so a name cannot add a line to the output. Only `write` and `block` keep them.
 """
 
 from __future__ import annotations
@@ -155,7 +156,7 @@ def line(text: str, *, mark: str = "", colour: str = "dim") -> None:
     """Print one line of result as it is, perhaps with something before it in a colour."""
     if mark:
         write(one_line(mark), colour)
-    write(" " * bool(mark) + clean(text) + "\n")
+    write(" " * bool(mark) + one_line(text) + "\n")
     sys.stdout.flush()
 
 
@@ -173,11 +174,16 @@ def sentence(text: str, *, mark: str = "", colour: str = "dim") -> None:
 
 
 def note(text: str, *, as_is: bool = False) -> None:
-    """Tell the person something that is not the result; `as_is` what stands in columns, or is somebody else's."""
-    text = clean(text)
+    """Print one line on stderr. A terminal gets it wrapped between words, unless `as_is` is set."""
+    text = one_line(text)
     if sys.stderr.isatty() and not as_is:
-        text = "\n".join(part for whole in text.split("\n") for part in wrapped(whole, columns(sys.stderr), rest="  "))
-    sys.stderr.write(text + "\n")
+        text = "\n".join(wrapped(text, columns(sys.stderr), rest="  "))
+    block(text)
+
+
+def block(text: str) -> None:
+    """Print several lines on stderr, without wrapping them. The caller escapes any name in them with `one_line`."""
+    sys.stderr.write(clean(text) + "\n")
     sys.stderr.flush()
 
 
@@ -200,7 +206,8 @@ def fail(error: FreecloudError) -> int:
     """Say what failed, why, and what to do; returns the exit status of its kind."""
     text = f"freecloud: {error.what}"
     if error.why:
-        text += f": {error.why}"
+        lists_dependents = error.stable_code == "sql.2BP01"  # one per line, as in PostgreSQL
+        text += ": " + (error.why.replace("\n", "; ") if lists_dependents else error.why)
     if error.hint:
         text += f" — {error.hint}"
     note(text)
@@ -242,7 +249,7 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, empty: str 
             note(empty)
         return
     names = [name.upper() for name in headings]
-    cleaned = [[clean(cell).replace("\n", " ") for cell in row] for row in rows]
+    cleaned = [[one_line(cell) for cell in row] for row in rows]
     room = columns(sys.stdout) if sys.stdout.isatty() else 1_000_000
     lines = fitted(names, cleaned, room)
     heading, _ = next(lines)

@@ -128,9 +128,10 @@ def _run_lines(options: argparse.Namespace, client: Client, path: str, request: 
         elif event["stream"] != "freecloud":
             text = event["text"].removesuffix("\n")
             if event["stream"] == "stderr":
-                output.note(text, as_is=True)
+                output.block(text)
             else:
-                output.line(text)
+                for line in text.split("\n"):
+                    output.line(line)
         if event["exit_code"] is not None:
             status = event["exit_code"]
     return status

@@ -209,7 +209,7 @@ def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
         lines = text.split("\n")
         if sys.stderr.isatty() and 0 < number <= len(lines):
             line = lines[number - 1].rstrip().expandtabs(1)
-            output.note(f"  {line}\n  {' ' * (column - 1)}^", as_is=True)
+            output.block(f"  {line}\n  {' ' * (column - 1)}^")
         what = f"{path}:{number}:{column}: {error.what}"
         return UsageError(what, why=error.why, hint=error.hint, code=error.stable_code)
     return error
@@ -286,7 +286,7 @@ def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]
             if lines := event.get("output"):
                 streamed.extend(lines)
                 progress.end()
-                output.note("\n".join(f"  {output.one_line(line)}" for line in lines), as_is=True)
+                output.block("\n".join(f"  {output.one_line(line)}" for line in lines))
                 if event["outcome"] is None:
                     progress.show(shown)
     finally:

@@ -34,14 +34,14 @@ def pack(source: Path, into: IO[bytes], project: Path | None = None, *, without:
         identity = secret.stat()
         files = [file for file in files if not os.path.samestat(file.real.stat(), identity)]
     for warning in warnings:
-        output.warn(output.one_line(warning))
+        output.warn(warning)
     if not files:
         hint = "check `source:` in the manifest, and the rules in .gitignore"
         raise UsageError(f"source folder {source} has no files to deploy", hint=hint)
     for file in files:
         if is_env_file(file.path.name) or is_env_file(file.real.name):
             output.warn(
-                f"{output.one_line(str(file.path))} is included in the deploy and may contain secrets; "
+                f"{file.path} is included in the deploy and may contain secrets; "
                 "add it to .gitignore and use `--env-file` or `freecloud secrets set` instead"
             )
     with (

@@ -62,7 +62,7 @@ def _warn(status: Status) -> int:
         advice = (
             "the problem is gone, and the alert is about to resolve" if alert["state"] == "clearing" else alert["hint"]
         )
-        output.note(output.one_line(f"alert ({alert['severity']}): {alert['summary']}; {advice}"))
+        output.note(f"alert ({alert['severity']}): {alert['summary']}; {advice}")
     for warning in status["warnings"]:
         if warning not in status.get("alerted_warnings", []):
             output.warn(warning)

@@ -145,7 +145,7 @@ def _explain(destination: Destination) -> None:
     if destination["last_error"]:
         last = max(destination["counts"], key=lambda each: each["last_error_at"] or "")
         where = f"{last['signal']} from {last['node']} at {last['last_error_at']}"
-        output.note(output.one_line(f"{destination['name']}: last error ({where}): {last['last_error']}"))
+        output.note(f"{destination['name']}: last error ({where}): {last['last_error']}")
 
 
 def send_tests(options: argparse.Namespace) -> int:

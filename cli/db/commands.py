@@ -150,7 +150,7 @@ def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) 
                 output.note("no rows" if part["tag"] == "SELECT 0" else part["tag"])
     except FreecloudError as error:
         if place := mistake_in(text, error):
-            output.note(place, as_is=True)
+            output.block(place)
         raise
     return 0
 

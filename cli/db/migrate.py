@@ -68,7 +68,7 @@ def run(options: argparse.Namespace) -> int:
         if options.json:
             output.result(told)
         else:
-            output.line(output.one_line(step.name), mark="pending" if options.plan else "applied", colour="green")
+            output.line(step.name, mark="pending" if options.plan else "applied", colour="green")
     if not left and not options.json:
         output.note(f"nothing to do: {output.count(len(steps), 'migration')} already applied")
     return 0
@@ -177,5 +177,5 @@ def _do(options: argparse.Namespace, step: Step, begin: str, text: str) -> None:
             ) from error
         output.note(f"in {step.name}:")
         if not options.dialect and (position := position_of(error)) > len(before):
-            output.note(mistake_at(step.text, position - len(before)), as_is=True)
+            output.block(mistake_at(step.text, position - len(before)))
         raise

@@ -261,9 +261,9 @@ class _Script:
         for said in self._session.ask(text, rows):
             if isinstance(said, FreecloudError):
                 if position := said.position:
-                    output.note(mistake_at(text, position, lines_before), as_is=True)
+                    output.block(mistake_at(text, position, lines_before))
                 elif place := said.fields.get("W"):
-                    output.note(place, as_is=True)
+                    output.block(place)
                 if said.sqlstate in TAKEN:
                     said.hint = f"{UNCHANGED}; {ELSEWHERE}"
                 raise said

@@ -34,7 +34,7 @@ class ResultTable:
             self.rows, self._widths = 0, []
         self._has_ended = part["tag"] is not None
         if part["columns"] is not None:
-            self._names = [output.clean(column["name"]) for column in part["columns"]]
+            self._names = [output.one_line(column["name"]) for column in part["columns"]]
         self.rows += len(part["rows"])
         if not self._names:  # the lines of COPY … TO STDOUT, or rows without columns
             lines = "".join(f"{line}\n" for row in part["rows"] for line in row)
@@ -79,4 +79,4 @@ def _cell(value: str | float | bool | None) -> str:
         return "NULL"
     if isinstance(value, bool):
         return "true" if value else "false"
-    return output.clean(str(value)).replace("\n", "\\n")
+    return output.one_line(str(value))

@@ -127,7 +127,7 @@ class _Shell:
             return None if line is None else line.removesuffix("\n")
         sign = "-" if begun else STANDING[self._session.standing]
         try:
-            return input(f"{output.clean(self._options.database or OWNER)}{sign}> ")
+            return input(f"{output.one_line(self._options.database or OWNER)}{sign}> ")
         except EOFError:
             output.note("")
             return None
@@ -139,7 +139,7 @@ class _Shell:
             return self._carry_out(COLUMNS.format(name.replace("'", "''")) if name else tables)
         if word != "\\?":
             output.note(f"unknown command {word}")
-        output.note(HELP, as_is=True)
+        output.block(HELP)
         return 0 if word == "\\?" else 2
 
     def _carry_out(self, text: str) -> int:
@@ -188,7 +188,7 @@ class _Shell:
 
     def _tell(self, text: str, error: FreecloudError) -> int:
         if place := mistake_in(text, error):
-            output.note(place, as_is=True)
+            output.block(place)
         return output.fail(error)
 
     def names(self) -> list[str]:

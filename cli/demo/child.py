@@ -25,5 +25,5 @@ def freecloud(home: Path, *words: str, timeout_s: float, stdin: str = "") -> str
     except subprocess.TimeoutExpired as error:
         raise FailedError(what, why=f"timed out after {timeout_s:.0f} s") from error
     if done.returncode != 0:
-        raise FailedError(what, why=done.stderr.strip())
+        raise FailedError(what, why="; ".join(done.stderr.strip().splitlines()))
     return done.stdout

@@ -361,13 +361,15 @@ def _how_to_look(nodes: list[Node], folder: Path) -> None:
     command = shlex.quote(sys.argv[0]) if Path(sys.argv[0]).name == "freecloud" else "freecloud"
     home, homes = shlex.quote(str(living.home)), f"{shlex.quote(str(folder))}/*"
     for line in (
-        f"\napp:     http://{APP}.localhost:{port}/",
+        "",
+        f"app:     http://{APP}.localhost:{port}/",
         f"status:  {command} status --home {home}",
         f'sql:     psql "$({command} db url --home {home})"',
         f'stop:    for home in {homes}; do {command} down --now --home "$home"; done',
     ):
         output.note(line, as_is=True)
     link: SignInLink = json.loads(freecloud(living.home, "dashboard", "--json", timeout_s=STEP_TIMEOUT_S))
-    output.note(f"\nThe dashboard link below works once, within {link['expires_in_s']} seconds. To get a new one, run:")
+    output.note("")
+    output.note(f"The dashboard link below works once, within {link['expires_in_s']} seconds. To get a new one, run:")
     output.note(f"  {command} dashboard --home {home}", as_is=True)
     output.note(f"dashboard: {link['url']}", as_is=True)

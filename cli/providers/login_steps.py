@@ -78,8 +78,9 @@ def new_credential(
         require_a_way(provider, None, has_client=False)
         output.note(
             f"To log in with a browser instead of a token, {ENDPOINTS[provider.name].register}. "
-            f"Then pass its client id with --client-id or {client_id_variable(provider.name)}.\n"
+            f"Then pass its client id with --client-id or {client_id_variable(provider.name)}."
         )
+        output.note("")
         return asked_token(provider)
     grant = authorize(provider, client_id, use_browser=use_browser)
     if grant.life_ms and not grant.refresh_token:

@@ -106,7 +106,8 @@ def _explaining_interruption() -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        output.note("\ninterrupted; run the same command to continue. `freecloud status` lists unfinished nodes.")
+        output.note("")
+        output.note("interrupted; run the same command to continue. `freecloud status` lists unfinished nodes.")
         raise
 
 

@@ -102,7 +102,7 @@ def _install_variables(folder: Path, environment: dict[str, str], secrets: Mappi
 
 def _run(title: str, command: str | list[str], folder: Path, environment: dict[str, str], hidden: list[str]) -> None:
     """Run one step with its output on stderr, and leave none of its processes behind."""
-    output.note(f"running {output.one_line(title)}")
+    output.note(f"running {title}")
     process = subprocess.Popen(
         command,
         shell=isinstance(command, str),

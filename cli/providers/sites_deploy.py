@@ -75,9 +75,10 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
             if options.json:
                 output.result(line | {"outcome": "healthy", "urls": [url]} if url else line)
             elif url:
-                output.line(f"{text}\n  {url}")
+                output.line(text)
+                output.line(f"  {url}")
             else:
-                output.note(output.one_line(text))
+                output.note(text)
 
         on_wait.set(output.note)
         say(f"publishing {output.count(len(files), 'file')} at {provider.title}")

@@ -26,7 +26,7 @@ def source_files(source: Path, project: Path, without: Sequence[Path]) -> Files:
         raise UsageError(f"source folder {source} does not exist", hint="`source:` is relative to the manifest")
     files, warnings = select(source, project)
     for warning in warnings:
-        output.warn(output.one_line(warning))
+        output.warn(warning)
     excluded = {path.resolve() for path in without}
     return {
         file.path.relative_to(source).as_posix(): file.real
@@ -40,7 +40,7 @@ def _exposes_private_file(file: SourceFile, source: Path) -> bool:
     target = file.real.relative_to(os.path.commonpath([source.resolve(), file.real])).as_posix()
     is_exposed = _is_secret(target) and not _is_secret(file.path.relative_to(source).as_posix())
     if is_exposed:
-        output.warn(output.one_line(f"{file.path} is left out, because it links to the private file {file.real}"))
+        output.warn(f"{file.path} is left out, because it links to the private file {file.real}")
     return is_exposed
 
 
@@ -98,7 +98,7 @@ def _walk(top: Path) -> Iterator[tuple[str, Path]]:
 
 
 def _warn_of_link(path: str) -> None:
-    output.warn(output.one_line(f"{path} is left out, because it does not link to a file of the site"))
+    output.warn(f"{path} is left out, because it does not link to a file of the site")
 
 
 def prebuilt_files(app: StaticApp, source: Path, project: Path, without: Sequence[Path]) -> Files:
@@ -121,7 +121,7 @@ def prebuilt_files(app: StaticApp, source: Path, project: Path, without: Sequenc
     newer = [file.path for file in inputs if file.real.stat().st_mtime > built_at]
     if app.build and files and newer:
         stale = f"{source / app.root} may be out of date: {newer[0]} changed after it was built"
-        output.warn(output.one_line(f"{stale}; run `{app.build.strip()}`, or deploy without --no-build"))
+        output.warn(f"{stale}; run `{app.build.strip()}`, or deploy without --no-build")
     return files
 
 
@@ -129,7 +129,7 @@ def public_files(files: Mapping[str, Path]) -> Files:
     """Drop dotfiles, manifests, files of environment variables and private keys. Warn about databases."""
     for path in files:
         if is_env_file(path.rpartition("/")[2]):
-            output.note(output.one_line(f"{path} is not published, because it may contain secrets"))
+            output.note(f"{path} is not published, because it may contain secrets")
     public = {}
     for path, real in files.items():
         if _is_secret(path):
@@ -137,9 +137,9 @@ def public_files(files: Mapping[str, Path]) -> Files:
         with real.open("rb") as file:
             head = file.read(64)
         if PRIVATE_KEY.match(head):
-            output.warn(output.one_line(f"{path} is not published, because it is a private key"))
+            output.warn(f"{path} is not published, because it is a private key")
             continue
         if head.startswith(b"SQLite format 3"):
-            output.warn(output.one_line(f"{path} is a database, and anyone will be able to download it"))
+            output.warn(f"{path} is a database, and anyone will be able to download it")
         public[path] = real
     return public

@@ -125,7 +125,7 @@ def _install(remote: Connection, platform: Platform, installed: str) -> None:
             output.note(f"getting {output.count(len(lacking), 'package')} for that platform with pip")
             pins = [package.pin for package in dependencies]
             if there := remote.call("complete_with_pip", requirements=wheels.requirements(), pins=pins)["problem"]:
-                output.note(output.one_line(f"on {remote.destination}: {there}; downloading here instead"))
+                output.note(f"on {remote.destination}: {there}; downloading here instead")
                 _send(remote, _downloaded(lacking, platform, Path(folder), str(there)), Path(folder))
     remote.call("verify", fingerprint=fingerprint, packages=wheels.PACKAGES)
 
@@ -210,7 +210,7 @@ def _report(options: argparse.Namespace, node: Node, started: dict[str, Any], *,
         output.result(added)
         return
     for notice in notices:
-        output.warn(output.one_line(notice))
+        output.warn(notice)
     did = f"was restarted on freecloud {VERSION}" if is_member else "joined the mesh"
     how = "as a systemd service" if started["service"] else "in the background"
     output.line(f"{node['name']} {did} and runs {how} at {node['addresses']['mesh']}")

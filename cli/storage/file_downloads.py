@@ -66,7 +66,7 @@ class Downloads:
             if self._not_restored:
                 path, why = min(self._not_restored.items())
                 more = f" and {len(self._not_restored) - 1} more" * (len(self._not_restored) > 1)
-                output.warn(f"cannot set the mode or time of {output.one_line(str(path))}{more}: {why}")
+                output.warn(f"cannot set the mode or time of {path}{more}: {why}")
 
     def prepare_folders(self) -> None:
         """Create or narrow the marked folders that are not ready yet. `get` reports those that fail."""

@@ -97,7 +97,7 @@ def held_back(sources: Sequence[Source], stored_keys: Container[str]) -> tuple[s
     failed = [each for each in sources if each.is_folder and each.key not in stored_keys]
     private = [each for each in failed if not is_ordinary_folder(each.attributes)]
     for folder in private:
-        output.warn(f"left out the files in {output.one_line(str(folder.path))}, because its mode could not be stored")
+        output.warn(f"left out the files in {folder.path}, because its mode could not be stored")
     return tuple(folder.key for folder in private)
 
 

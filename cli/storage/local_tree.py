@@ -84,12 +84,12 @@ def _file_status(path: Path) -> os.stat_result | None:
 
 def skip(path: Path, reason: str, summary: Summary) -> None:
     """Warn about an entry that cannot be stored."""
-    output.warn(f"skipped {output.one_line(str(path))}: {reason}")
+    output.warn(f"skipped {path}: {reason}")
     summary.add("unsupported")
 
 
 def read_error(path: Path, error: OSError) -> UsageError:
-    return UsageError(f"cannot read {output.one_line(str(path))}", why=error.strerror or "")
+    return UsageError(f"cannot read {path}", why=error.strerror or "")
 
 
 def name_of(folder: Path) -> str:

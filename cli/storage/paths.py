@@ -51,4 +51,4 @@ def tell(options: argparse.Namespace, document: Any, text: str) -> None:
     if options.json:
         output.result(document)
     else:
-        output.line(output.one_line(text))
+        output.line(text)

@@ -268,4 +268,4 @@ def _print(options: argparse.Namespace, step: Step, *, done: bool) -> None:
     if options.json:
         output.result(document)
     else:
-        output.line(output.one_line(str(step.path) if options.down else step.key), mark=SIGNS[step.action])
+        output.line(str(step.path) if options.down else step.key, mark=SIGNS[step.action])

@@ -193,7 +193,7 @@ def _copy(session: SqlSession, statement: str, blocks: Iterator[bytes], sheet: S
 def _report(sheet: Sheet, columns: Sequence[Column]) -> None:
     """Tell the user of each decision that they might not expect."""
     for line, cells in sheet.titles:
-        output.note(f"skipped line {line}, above the header: {output.one_line(' '.join(cells).strip()[:60])}")
+        output.note(f"skipped line {line}, above the header: {' '.join(cells).strip()[:60]}")
     if sheet.short_lines:
         output.warn(f"some rows lack their last values, which are NULL; see line {sheet.short_lines[0]}")
     for column in columns:

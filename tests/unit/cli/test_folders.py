@@ -443,3 +443,11 @@ def test_a_multipart_object_is_skipped_only_if_it_is_the_same(
         os.utime(Path(folder, "a"), ns=(before.st_atime_ns, before.st_mtime_ns))
     assert (main(down), Path("back/mine/a").read_bytes()) == (0, CONTENT)
     assert (main(up), bucket.sent) == (0, ["mine/a"])
+
+
+def test_a_file_name_cannot_add_a_line(bucket: Bucket, up: list[str], down: list[str], capsys: Capture) -> None:
+    make("mine", {"a\nforged\nb": 0o644})
+    for words in (up, down, ["storage", "rm", "-r", "mine"]):
+        assert main(words) == 0
+        shown = "".join(capsys.readouterr())
+        assert "a\\nforged\\nb" in shown and "\nforged" not in shown

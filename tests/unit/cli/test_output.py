@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import ast
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from cli import output
+from cli.db.result_table import ResultTable
+from mesh.errors import FailedError
 from tests.e2e.terminal import in_terminal
 
 TEXT = "a\x1b[31mb\x07c\rd\x7fe\x9bf\u202eg\u2066h é字"
@@ -73,6 +77,32 @@ def test_a_name_with_a_line_break_cannot_add_a_line(capsys: pytest.CaptureFixtur
     output.sentence("e\nf", mark="g\nh")
     output.Progress().show("i\nj")
     assert capsys.readouterr() == ("a\\nb  c\\nd\ng\\nh e\\nf\n", "i\\nj\n")
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r", "\v", "\f", "\x1e", "\x85", "\u2028"], ids=ascii)
+def test_no_message_or_listing_prints_the_line_breaks_of_a_name(end: str, capsys: pytest.CaptureFixture[str]) -> None:
+    name = f"a{end}b"
+    output.line(name, mark=name)
+    output.table(["name"], [[name]])
+    output.note(name)
+    output.note(name, as_is=True)
+    output.warn(name)
+    output.fail(FailedError(name, why=name, hint=name))
+    ResultTable().take({"columns": [{"name": name, "type": "text"}], "rows": [[name]], "tag": "", "notices": [name]})
+    out, err = capsys.readouterr()
+    assert (len(out.splitlines()), len(err.splitlines())) == (5, 5)
+    assert (out + err).count(output.one_line(name)) == 12
+
+
+def test_no_command_passes_its_own_line_break_to_a_function_that_escapes_it() -> None:
+    found = [
+        f"{path}:{call.lineno}"
+        for path in Path(output.__file__).parent.rglob("*.py")
+        for call in ast.walk(ast.parse(path.read_text()))
+        if isinstance(call, ast.Call) and getattr(call.func, "attr", "") in ("line", "note", "warn", "sentence")
+        if any(isinstance(part, ast.Constant) and "\n" in str(part.value) for part in ast.walk(call))
+    ]
+    assert not found, "print each line by itself, or use output.block"
 
 
 def test_joiners_and_new_emoji_are_shown_as_they_are() -> None:

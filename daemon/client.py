@@ -115,7 +115,11 @@ class Client:
         timeout: float = DEFAULT_TIMEOUT_S,
         headers: Mapping[str, str] | None = None,
     ) -> Any:
-        """Send a request and return its JSON response. Raises the daemon's error, or why it could not be reached."""
+        """Send a request and return its JSON response. Raises the daemon's error, or why it could not be reached.
+
+        A streamed response is read to its end. SQL returns the whole result of its last statement. Any other stream
+        returns its last document, with all of its documents in the field `lines`, or None if it is empty.
+        """
         payload = None if body is None else json.dumps(body).encode()
         headers = {**(headers or {}), **({} if payload is None else {"Content-Type": "application/json"})}
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
@@ -165,11 +169,7 @@ class Client:
         connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
         with connection:
             try:
-                for line in _lines_of(response):
-                    document = _parsed(line)
-                    if "problem" in document:
-                        raise problem_to_error(document["problem"])
-                    yield document
+                yield from map(_parsed_line, _lines_of(response))
             except (OSError, http.client.HTTPException) as error:
                 raise _gone(error) from error
 
@@ -283,7 +283,11 @@ class Client:
         except (OSError, http.client.HTTPException) as error:
             raise _gone(error) from error
         if len(content) > ANSWER_BYTES_MAX:
-            raise ProtocolError("the daemon's response is too large", why=f"the limit is {ANSWER_BYTES_MAX} bytes")
+            why = f"the limit is {ANSWER_BYTES_MAX} bytes"
+            hint = "the request may have taken effect; stream large responses with `lines` or `content`"
+            raise ProtocolError("the daemon's response is too large", why=why, hint=hint)
+        if content and response.headers.get_content_type() == "application/x-ndjson":
+            return _combined([_parsed_line(line) for line in content.splitlines()])
         return _parsed(content) if content else None
 
 
@@ -416,6 +420,28 @@ def _parsed(content: bytes) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise ProtocolError("the daemon's response is not a JSON object")
     return document
+
+
+def _parsed_line(line: bytes) -> dict[str, Any]:
+    """Parse one line of a stream. Raises the error with which the daemon ended the stream."""
+    document = _parsed(line)
+    if "problem" in document:
+        raise problem_to_error(document["problem"])
+    return document
+
+
+def _combined(documents: list[dict[str, Any]]) -> dict[str, Any]:
+    """Turn the documents of a stream into one, as `Client.call` describes."""
+    if not all(each.keys() >= {"columns", "rows", "tag", "notices"} for each in documents):
+        return documents[-1] | {"lines": documents}
+    first = len(documents) - 1
+    while first and documents[first - 1]["tag"] is None:  # a tag ends a statement's result
+        first -= 1
+    return documents[-1] | {
+        "columns": documents[first]["columns"],
+        "rows": [row for part in documents[first:] for row in part["rows"]],
+        "notices": [notice for part in documents for notice in part["notices"]],
+    }
 
 
 def _parts_of(node: str) -> tuple[str, str, int]:

@@ -344,3 +344,20 @@ def test_csv_is_exact_in_a_pipe_unless_formulas_are_escaped(mesh: Cluster) -> No
     question = b"""SELECT E'=1+1\\x1b[2J' AS "@a", -5 AS b"""
     assert piped(mesh, question, "query", "-", "--csv") == b"@a,b\n=1+1\x1b[2J,-5\n"
     assert piped(mesh, question, "query", "-", "--csv", "--escape-formulas") == b"'@a,b\n'=1+1\x1b[2J,-5\n"
+
+
+def test_the_client_returns_a_streamed_response_as_one_document(mesh: Cluster) -> None:
+    client, path = mesh.nodes[0].client, "/v1/db/query"
+    large = "SELECT n, repeat('x', 300) AS filler FROM generate_series(1, 1000) n"
+    assert len(list(client.lines("POST", path, body={"sql": large}))) > 1
+    whole = client.call("POST", path, body={"sql": large}, headers={"Accept": "application/json"})
+    assert [row[0] for row in whole["rows"]] == list(range(1, 1001))
+    assert client.post(path, {"sql": large}) == client.post(path, {"sql": f"{large} WHERE n > 9; {large}"}) == whole
+    script = client.post(path, {"sql": f"DROP TABLE IF EXISTS never_made; {large}; SELECT 7"})
+    assert (script["rows"], len(script["notices"])) == ([[7]], 1)
+    for failing in ("SELECT 1 / 0", f"{large}; SELECT 1 / 0"):
+        with pytest.raises(FreecloudError, match="division by zero"):
+            client.post(path, {"sql": failing})
+    events = client.get("/v1/events")
+    lines = events.pop("lines")
+    assert len(lines) > 1 and lines[-1] == events

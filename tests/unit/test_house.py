@@ -20,6 +20,7 @@ LONGER_FILES: dict[str, str] = {
     "consensus/raft/raft.py": "the inputs and outputs of a Raft replica",
     "consensus/replica/group.py": "the inputs and outputs of one Raft group",
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
+    "daemon/client.py": "the public API client",
     "query/bind/expressions.py": "binding each kind of expression",
     "storage/objects/service.py": "the operations on buckets and objects",
     "storage/replication/replicator.py": "sending chunks to their nodes, and serving them",

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 BOOT_S = 180.0
-"""An address that is still missing this long after the boot is left to the daemon, which moves or reports it."""
+"""An address that is still missing this long after the boot is left to the daemon, which moves or keeps waiting."""
 
 
 def has_address(host: str) -> bool:
@@ -27,7 +27,7 @@ def has_address(host: str) -> bool:
 
 
 def wait_for_addresses(hosts: Sequence[str]) -> None:
-    """Wait for DHCP. The daemon takes a missing address for an invalid setting, after which it is not restarted."""
+    """Wait for DHCP, so that the daemon does not move to another address that happens to be assigned first."""
     while time.clock_gettime(time.CLOCK_BOOTTIME) < BOOT_S and not all(map(has_address, hosts)):
         time.sleep(0.5)
 

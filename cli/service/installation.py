@@ -129,9 +129,13 @@ class Service:
         pid = self.main_pid()
         while pid and self.main_pid() == pid:
             if daemon_pid(home) == pid:
-                with suppress(FreecloudError):  # it does not serve yet
+                try:
                     status: Status = Client(home.socket, on_stale=lambda seconds: None).get("/v1/status")
                     return status
+                except FreecloudError as error:  # it does not serve yet
+                    if error.stable_code == "daemon.no-address":  # probably mistyped, so restore what ran before
+                        what = f"{self.name} did not start"
+                        raise FailedError(what, why=error.why, hint=error.hint, code="service.failed") from error
             if time.monotonic() > deadline:
                 raise DeadlineError(f"{self.name} is running, but did not answer within {READY_S:.0f} s", hint=hint)
             time.sleep(POLL_S)

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from daemon.config.config import CREDENTIAL
+from daemon.config.config import CREDENTIAL, WAIT_VARIABLE
 from mesh.errors import EXIT_STATUS, Kind, UsageError
 
 HEADER = (
@@ -55,6 +55,7 @@ def render(settings: Settings, *, python: str, user: bool, environment_file: str
     lines += [
         f"ExecStart={_command([python, '-P', '-m', 'cli.main', 'up', *_arguments(settings.flags)])}",
         *(f"Environment={quote(f'{name}={value}')}" for name, value in sorted(settings.environment.items())),
+        f"Environment={WAIT_VARIABLE}=1",
         f"EnvironmentFile=-{_unquoted(environment_file)}",
     ]
     if settings.credential is not None:
@@ -98,6 +99,7 @@ def parse(text: str) -> Settings | None:
                 credential = key, value.partition(":")[2]
     except ValueError:  # unbalanced quotes, after an edit by hand
         return None
+    environment.pop(WAIT_VARIABLE, None)  # `render` adds it
     return Settings(flags, environment, credential) if "home" in flags else None
 
 

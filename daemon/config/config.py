@@ -38,6 +38,9 @@ PEERS_MAX = 64
 
 SANDBOXES = ("auto", "bubblewrap", "uid", "landlock", "none")
 
+WAIT_VARIABLE = "FREECLOUD_WAIT_FOR_ADDRESS"
+"""Makes the daemon wait for an address that this machine does not have yet."""
+
 CREDENTIAL = "freecloud-passphrase"
 """Of systemd: LoadCredentialEncrypted=freecloud-passphrase:FILE, which a TPM may hold."""
 

@@ -44,6 +44,12 @@ path passes. Larger ones vanish without a word where a tunnel's refusals are fil
 and heartbeats pass, and whatever is large never arrive. Costs nothing on loopback, where it is not asked."""
 
 
+class AddressMissing(UsageError):
+    """This machine does not have an address to listen on, or its name does not resolve. Both can change."""
+
+    host = ""
+
+
 @dataclass(frozen=True, slots=True)
 class Listeners:
     """Bound sockets, not yet served; closed by whoever serves them."""
@@ -117,8 +123,8 @@ def open_listeners(config: Config, home: Home) -> Listeners:
             sockets, address = _bind(name, wanted, stored.get(name), _advertised(config, name, stored), notices)
             bound.extend(sockets)
             tcp[name], found[name] = sockets[0], address
-        bound.append(_unix_listener(home.socket))
-        bound.append(_unix_listener(home.sql_socket))
+        bound.append(unix_listener(home.socket))
+        bound.append(unix_listener(home.sql_socket))
     except BaseException:
         for opened in bound:
             opened.close()
@@ -178,7 +184,7 @@ def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
             ingress, kept["ingress"] = _bind("ingress", config.ingress, stored.get("ingress"), public_url, notices)
         elif config.ingress is not None:
             notices.append("--ingress has no effect on an untrusted node without --public-url")
-        unix = _unix_listener(home.socket)
+        unix = unix_listener(home.socket)
         remember_network_settings(home.root, config.network)
         save_ports(home, kept)
     except BaseException:
@@ -258,17 +264,19 @@ def _try_bind(name: str, host: str, port: int) -> list[socket.socket] | None:
                 hint=f"run `sudo sysctl net.ipv4.ip_unprivileged_port_start={port}`, or give --{_flag(name)} "
                 f"a higher port and forward port {port} to it",
             ) from error
-        raise UsageError(
-            f"cannot listen on {host}:{port}",
-            why=(error.strerror or str(error)).lower(),
-            hint=f"give --{_flag(name)} an address of this machine",
-        ) from error
+        what, why = f"cannot listen on {host}:{port}", (error.strerror or str(error)).lower()
+        hint = f"give --{_flag(name)} an address of this machine"
+        if error.errno == errno.EADDRNOTAVAIL or isinstance(error, socket.gaierror):
+            missing = AddressMissing(what, why=why, hint=hint)
+            missing.host = host
+            raise missing from error
+        raise UsageError(what, why=why, hint=hint) from error
     for one in opened:
         one.setblocking(False)
     return opened
 
 
-def _unix_listener(path: Path) -> socket.socket:
+def unix_listener(path: Path) -> socket.socket:
     """A socket of the owner's: 0600 from its first moment. The home's lock is held, so a left-over file is nobody's."""
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

@@ -19,6 +19,7 @@ import trio
 
 from daemon.config.config import Config, split_address
 from daemon.config.home import Home, load_ports, save_ports, write_atomically
+from daemon.config.listeners import AddressMissing
 from daemon.discovery.interfaces import Interface, IpAddress, ip_of, joined, list_interfaces
 from mesh.errors import FailedError, FreecloudError
 
@@ -102,13 +103,37 @@ def relocate(config: Config, home: Home) -> tuple[Config, tuple[str, ...]]:
 async def run_at_present_address(
     config: Config, home: Home, tell: Callable[[str], None], run: Callable[[Config], Awaitable[None]]
 ) -> None:
-    """Run the node, and run it again each time that it stops with `AddressChanged`."""
+    """Run the node, and run it again each time that it stops with `AddressChanged`.
+
+    Raises:
+        AddressMissing: Unless the daemon is a service, which waits for the address.
+    """
     while True:
         present, notices = relocate(config, home)
         for notice in notices:
             tell(notice)
-        with suppress(AddressChanged):
-            return await run(present)
+        try:
+            with suppress(AddressChanged):
+                return await run(present)
+        except AddressMissing as error:
+            await _wait_or_raise(present, home, error)
+
+
+async def _wait_or_raise(config: Config, home: Home, error: AddressMissing) -> None:
+    """Wait until the machine has the missing address, or one that may replace it."""
+    from daemon.discovery.late_address import can_bind, should_wait, wait_for_address
+
+    if not should_wait(config):
+        raise error
+    stored, known = load_ports(home), _read(home)
+    wanted = set(_wanted(config, stored).values())
+
+    def may_exist() -> bool:
+        present = _present() or []
+        moves = _moves(wanted, known, present) | _moves_without_record(stored, known, present)
+        return not wanted.isdisjoint(moves) or can_bind(error.host)
+
+    await wait_for_address(home, error, may_exist)
 
 
 async def watch_addresses(config: Config, home: Home, stop_with: Callable[[FreecloudError], None]) -> None:

@@ -8,12 +8,13 @@ import socket
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import wait_until
-from tests.e2e.namespaces import MESH_PORT, NetworkCluster, Resident, missing, network_cluster
+from tests.e2e.cluster import WAIT_S, Daemon, wait_until
+from tests.e2e.namespaces import MESH_PORT, Namespace, NetworkCluster, Resident, missing, network_cluster
 
 MISSING = missing()
 pytestmark = [pytest.mark.root, pytest.mark.skipif(bool(MISSING), reason=f"a LAN of network namespaces: {MISSING}")]
@@ -157,3 +158,20 @@ def test_without_discovery_the_advice_is_nodes_reach_and_it_works(lan: NetworkCl
     done = first.run("nodes", "reach", second.name, second.addresses["mesh"])
     assert done.status == 0, done.err
     wait_until_whole(lan)
+
+
+def test_the_daemon_of_a_service_waits_for_its_address_and_says_so(lan: NetworkCluster) -> None:
+    as_systemd_does = ("sh", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "sh")
+    with closing(Namespace()) as machine:
+        machine.run("ip", "link", "set", "lo", "up")
+        node = Daemon("late", lan.folder / "late", prefix=("nsenter", f"--net={machine.path}", *as_systemd_does))
+        process = node.begin("up", "--listen", "10.9.9.9:6700")
+        try:
+            assert "waiting for its address" in process.stderr.readline()
+            done = node.run("status")
+            assert (done.status, "cannot listen on 10.9.9.9:6700" in done.err) == (5, True), done
+            machine.run("ip", "address", "add", "10.9.9.9/32", "dev", "lo")
+            assert wait_until("the node serves", node.status)["node"]["addresses"]["mesh"] == "10.9.9.9:6700"
+        finally:
+            node.destroy()
+            process.communicate(timeout=WAIT_S)

@@ -7,15 +7,16 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from cli.main import main
-from cli.service import manager, settings, unit
+from cli.service import installation, manager, settings, unit
 from cli.service.processes import Daemon
 from cli.service.unit import Settings
 from daemon.config.home import Home, save_ports
-from mesh.errors import UsageError
+from mesh.errors import FailedError, UnavailableError, UsageError
 from tests.tools.docs import ROOT
 from tests.tools.schema_check import misfits_printed
 
@@ -124,3 +125,18 @@ def test_errors(words: list[str], status: int, says: str, units: Path, capsys: p
     assert main(["service", *words, "--user"]) == status
     assert says in capsys.readouterr().err
     assert not units.exists()
+
+
+def test_an_installation_is_undone_if_the_daemon_lacks_its_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both systemd and the daemon are doubles."""
+    systemd = Mock(unit_directory=lambda: tmp_path, show=lambda *_: {"MainPID": "7", "ActiveState": "active"})
+    waiting = UnavailableError("waiting", why="cannot listen on lpatop:6700", code="daemon.no-address")
+    monkeypatch.setattr(installation, "daemon_pid", lambda home: 7)
+    monkeypatch.setattr(installation.Client, "get", Mock(side_effect=waiting))
+    service = installation.Service(systemd, "freecloud.service")
+    service.path.write_text("previous")
+    with pytest.raises(FailedError, match="did not start: cannot listen on lpatop"):
+        service.install("new", "", Home(tmp_path), None)
+    assert service.path.read_text() == "previous"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import sys
 from contextlib import nullcontext
 from pathlib import Path
@@ -14,6 +15,7 @@ import trio
 
 from daemon.config.config import Config
 from daemon.config.home import Home, load_ports, save_ports
+from daemon.config.listeners import AddressMissing, open_listeners
 from daemon.discovery import lan, relocation
 from daemon.discovery.address_book import HINTS_MAX, AddressBook, address_as_typed
 from daemon.discovery.announcements import announced_name, announcer_of
@@ -203,3 +205,29 @@ def test_without_a_record_an_address_moves_only_within_its_likely_network(machin
     assert machine.start("eth0 10.0.0.5/8")[1] == ()
     machine.start("eth0 192.168.1.11/24")
     assert load_ports(machine.home) == {"mesh": "192.168.1.11:6700"}
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("variable", ["SYSTEMD_EXEC_PID", "FREECLOUD_WAIT_FOR_ADDRESS"])
+async def test_only_a_service_waits_for_its_address_and_it_takes_a_late_replacement(
+    machine: Machine, variable: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config, _ = machine.start("eth0 192.0.2.10/24", "192.0.2.10:6700")
+    present: list[Interface] = []
+    monkeypatch.setattr(relocation, "list_interfaces", lambda: present)
+    tried = []
+
+    async def run(given: Config) -> None:
+        tried.append(given.listen)
+        if given == config:
+            open_listeners(given, machine.home)
+
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getppid()))  # inherited, as in a desktop's terminal
+    with pytest.raises(AddressMissing):
+        await relocation.run_at_present_address(config, machine.home, print, run)
+    monkeypatch.setenv(variable, str(os.getpid()) if variable == "SYSTEMD_EXEC_PID" else "1")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(relocation.run_at_present_address, config, machine.home, print, run)
+        await trio.sleep(10)
+        present += interfaces("eth0 192.0.2.77/24")
+    assert tried == [config.listen, config.listen, "192.0.2.77:6700"]

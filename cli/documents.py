@@ -6,7 +6,7 @@ costs nothing when it starts.
 
 from __future__ import annotations
 
-from typing import Any, Literal, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from daemon.documents import (
     alerts,
@@ -134,6 +134,7 @@ class SyncStep(TypedDict):
     path: str  # local path
     size_bytes: int  # size of the file or object
     done: bool  # false in a dry run
+    replaces_newer: NotRequired[bool]  # true if --down replaces a local file newer than the object; otherwise absent
 
 
 class Backup(TypedDict):

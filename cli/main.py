@@ -96,7 +96,7 @@ def _guarded(arguments: list[str]) -> int:
 
 def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
-    new_routes = r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads)\b|nodes/[^/]+/wake$)"
+    new_routes = r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads)\b|nodes/[^/]+/wake$|apps/[^/]+/removal$)"
     if error.stable_code == "not-found" and re.search(new_routes, error.what):
         hint = "upgrade freecloud on that node and restart its daemon"
         return UpgradeNeeded("the node's version does not have this command", hint=hint)

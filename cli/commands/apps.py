@@ -6,19 +6,17 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands import app_exec, autoscaling
+from cli.commands import app_exec, app_removal, autoscaling
 from cli.options import about, client_of, verb, verbs
 from cli.providers import sites_apps
-from cli.providers.connect import add_token_flags
 from cli.replica_scores import print_scores
 from daemon.client import segment
-from mesh.errors import FailedError, MissingError, UsageError
+from mesh.errors import FailedError, MissingError
 
 if TYPE_CHECKING:
     from daemon.documents.apps import (
         App,
         AppReasons,
-        AppRemoved,
         Apps,
         AppSummary,
         LogLine,
@@ -50,10 +48,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     back.add_argument("--to", type=int, metavar="RELEASE", help="release number (default: the last stable release)")
     _named(place, "restart", "replace an app's replicas one by one", restart_app, "freecloud apps restart web")
     _named(place, "runs", "list recent release commands and cron runs", list_runs, "freecloud apps runs web")
-    remove = _named(place, "remove", "stop and remove an app", remove_app, "freecloud apps remove web")
-    remove.add_argument("--provider", metavar="NAME", help="delete the app's site at vercel or netlify instead")
-    remove.add_argument("--forget", action="store_true", help="with --provider: leave the site there, but unlist it")
-    add_token_flags(remove)
+    summary = "stop an app, and delete its releases, secrets and domains"
+    app_removal.configure(_named(place, "remove", summary, app_removal.run, "freecloud apps remove web --dry-run"))
     app_exec.configure(
         _named(
             place, "exec", "run a command in a replica's environment", app_exec.run, "freecloud apps exec web -- env"
@@ -230,20 +226,6 @@ def rollback_app(options: argparse.Namespace) -> int:
     return _done(options, answer, f"{options.app} is rolling back to release {answer['release']}")
 
 
-def remove_app(options: argparse.Namespace) -> int:
-    if options.provider is not None:
-        return sites_apps.remove_site(options)
-    for_sites = {"--forget": options.forget, "--token": options.token, "--workspace": options.workspace}
-    for_sites["--no-rotate"] = options.no_rotate
-    if used := [name for name, value in for_sites.items() if value]:
-        raise UsageError(f"{used[0]} needs --provider", hint="add `--provider vercel` or `--provider netlify`")
-    answer: AppRemoved = client_of(options).delete(f"/v1/apps/{segment(options.app)}")
-    _done(options, answer, f"{options.app} was removed")
-    for site in answer.get("sites", []):  # an older daemon sends none
-        output.note(f"its site at {site['provider']} stays online; delete it with {sites_apps.removal_command(site)}")
-    return 0
-
-
 def logs_app(options: argparse.Namespace) -> int:
     query = {"follow": int(options.follow), "lines": options.lines, "replica": options.replica}
     entry: LogLine
@@ -255,7 +237,7 @@ def logs_app(options: argparse.Namespace) -> int:
     return 0
 
 
-def _done(options: argparse.Namespace, answer: Scaled | RolledBack | AppRemoved, text: str) -> int:
+def _done(options: argparse.Namespace, answer: Scaled | RolledBack, text: str) -> int:
     if options.json:
         output.result(answer)
     else:

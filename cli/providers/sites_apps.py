@@ -6,13 +6,13 @@ import argparse
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from cli import output
+from cli import confirmation, output
 from cli.options import Run, client_of
 from daemon.client import Client
 from mesh.errors import MissingError
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import Site
+    from daemon.documents.apps import Site, SiteRemoved
 
 
 def sites_of(client: Client, app: str) -> list[Site]:
@@ -68,7 +68,15 @@ def remove_site(options: argparse.Namespace) -> int:
     from scheduler.providers.catalog import find_provider
 
     provider, client = find_provider(options.provider, "sites"), client_of(options)
-    if options.forget:
+    site = sites.record_of(client, options.app, provider.name)
+    target = f"the site {site['url'] or site['name']} at {provider.title}"
+    change = f"forget {target}, and leave it online" if options.forget else f"delete {target}, with all its deploys"
+    if not options.dry_run and confirmation.is_wanted(options):
+        confirmation.require(f"Really {change}?")
+    removed: SiteRemoved
+    if options.dry_run:
+        removed, text = {"name": options.app, "provider": provider.name, "deleted": False}, f"would {change}"
+    elif options.forget:
         removed = sites.forget_site(client, options.app, provider.name)
         text = f"{options.app} was forgotten; nothing was deleted at {provider.title}"
     else:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from cli import output
+from cli import confirmation, output
 from cli.options import about, client_of, duration_ms, verb, verbose, verbs
 from cli.storage import buckets, cdn, keys, public, remotes
 from cli.storage.paths import BUCKET, listed, path_of, size, tell
@@ -30,6 +30,10 @@ if TYPE_CHECKING:
 
 NO_BUCKETS = "no buckets yet; create one with `freecloud storage mb` or `freecloud storage upload`"
 KEPT_VERSIONS = {"never": "-", "on": "{}", "off": "{} (versioning off)"}
+DELETE_HELP = (
+    "delete the objects that DIR lacks, permanently unless the bucket has versioning; "
+    "with --down, permanently delete the local files that the bucket lacks"
+)
 EXCLUDE_HELP = "leave alone what matches this .gitignore pattern, such as '*.tmp' or cache/ (repeatable)"
 RESTORE_EXAMPLE = "freecloud storage restore notes.txt --version 00000000002a"
 
@@ -48,9 +52,10 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     both = _in_bucket(place, "sync", "sync a local folder to or from a bucket", sync, "freecloud storage sync photos")
     both.add_argument("folder", metavar="DIR", help="local folder")
     both.add_argument("--prefix", metavar="KEY", help="folder in the bucket, or / for all (default: name of DIR)")
-    both.add_argument("--down", action="store_true", help="sync from the bucket to DIR instead of uploading")
-    both.add_argument("--delete", action="store_true", help="delete files at the destination that the source lacks")
+    both.add_argument("--down", action="store_true", help="sync from the bucket to DIR, replacing even newer files")
+    both.add_argument("--delete", action="store_true", help=DELETE_HELP)
     both.add_argument("--dry-run", action="store_true", help="show the changes without making them")
+    confirmation.add_flags(both, "deleting, or replacing a newer local file")
     for transfer in (put, get, both):
         transfer.add_argument("--exclude", action="append", default=[], metavar="PATTERN", help=EXCLUDE_HELP)
     cat = _in_bucket(place, "cat", "write an object to stdout", cat_object, "freecloud storage cat notes.txt")

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from cli import output
+from cli import confirmation, output
 from cli.options import client_of
 from cli.storage import file_uploads, local_tree, partials, paths
 from cli.storage.attributes import Attributes, is_folder
@@ -41,6 +41,8 @@ def run(options: argparse.Namespace) -> int:
     verb = f"would {verb}" if options.dry_run else f"{verb}ed"
     if not steps and not sync.summary.errors:
         verb = f"already up to date: {verb}"
+    if sync.removed and not options.json:
+        output.note(f"{'would delete' if options.dry_run else 'deleted'} {_deletion(sync, options, sync.removed)}")
     return sync.summary.finish(verb, is_json=options.json)
 
 
@@ -83,6 +85,7 @@ def _upload(sync: Sync, options: argparse.Namespace) -> list[Step]:
         return _show(sync, options, steps)
     if sync.store.client.was_stale and options.delete:
         raise _no_quorum()
+    _confirm(sync, options, steps)
 
     def send(step: Step, reached: Reached) -> Outcome:
         if step.source is None:
@@ -115,6 +118,7 @@ def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
     replaces = any(step.action == "replace" and not step.is_folder for step in plan.steps)
     if sync.store.client.was_stale and (options.delete or replaces):
         raise _no_quorum()
+    _confirm(sync, options, plan.steps)
     markers = {path: sync.objects[key] for key, path in plan.places.items() if is_folder(sync.objects[key])}
     downloads = Downloads(sync.store, sync.folder, markers if plan.steps or plan.tree.partials else {})
 
@@ -137,6 +141,31 @@ def _download(sync: Sync, options: argparse.Namespace) -> list[Step]:
     return plan.steps
 
 
+def _confirm(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> None:
+    """List what the sync would destroy and ask about it, if the user has turned that on."""
+    removals = [step for step in steps if step.action == "remove" and not sync.summary.errors]
+    newer = [step for step in steps if step.replaces_newer]
+    if not (removals or newer) or not confirmation.is_wanted(options):
+        return
+    for step in removals:
+        output.note(f"- {step.path if options.down else step.key}", as_is=True)
+    if removals:
+        output.note(f"would delete {_deletion(sync, options, removals)}")
+    for step in newer:
+        output.note(f"would replace the newer local file {step.path}")
+    confirmation.require("Continue?")
+
+
+def _deletion(sync: Sync, options: argparse.Namespace, removals: list[Step]) -> str:
+    """Return a text such as "2 local files (3 KiB) and 1 folder from photos"."""
+    sizes = [step.size_bytes for step in removals if not step.is_folder]
+    files = f"{output.count(len(sizes), 'local file' if options.down else 'object')} ({paths.size(sum(sizes))})"
+    parts = [files] if sizes else []
+    if folders := len(removals) - len(sizes):
+        parts.append(output.count(folders, "folder"))
+    return f"{' and '.join(parts)} from {sync.folder if options.down else f'bucket {sync.store.bucket}'}"
+
+
 def _may_remove(sync: Sync, removals: list[Step]) -> bool:
     """Allow removals only if nothing has failed. Otherwise a file that was moved could be lost under both names."""
     if removals and sync.summary.errors:
@@ -150,8 +179,7 @@ def _show(sync: Sync, options: argparse.Namespace, steps: list[Step]) -> list[St
     removes = _may_remove(sync, [step for step in steps if step.action == "remove"])
     for step in steps:
         if removes or step.action != "remove":
-            sync.summary.add(step.outcome, step.size_bytes)
-            _print(options, step, done=False)
+            _record(sync, options, step, step.outcome)
     return steps
 
 
@@ -164,8 +192,7 @@ def _take(
     def report(result: tuple[Step, Outcome]) -> None:
         step, outcome = result
         succeeded.add(step.key)
-        sync.summary.add(outcome, step.size_bytes)
-        _print(options, step, done=True)
+        _record(sync, options, step, outcome)
 
     sizes = [step.size_bytes if step.outcome == "file" else 0 for step in steps]
     keys = [step.key for step in steps]
@@ -257,15 +284,23 @@ def _prune(folder: Path, kept: set[Path]) -> None:
             folder = folder.parent
 
 
-def _print(options: argparse.Namespace, step: Step, *, done: bool) -> None:
+def _record(sync: Sync, options: argparse.Namespace, step: Step, outcome: Outcome) -> None:
+    """Count and print a step that was taken, or that a dry run would take."""
+    sync.summary.add(outcome, step.size_bytes)
+    if step.action == "remove":
+        sync.removed.append(step)
     document: SyncStep = {
         "action": step.action,
         "key": step.key,
         "path": str(step.path),
         "size_bytes": step.size_bytes,
-        "done": done,
+        "done": not options.dry_run,
     }
+    if step.replaces_newer:
+        document["replaces_newer"] = True
     if options.json:
         output.result(document)
     else:
         output.line(str(step.path) if options.down else step.key, mark=SIGNS[step.action])
+    if step.replaces_newer:
+        output.warn(f"{'would replace' if options.dry_run else 'replaced'} the newer local file {step.path}")

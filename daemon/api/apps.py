@@ -120,8 +120,16 @@ async def restart_app(call: Call) -> Lines[RestartLine]:
     return Lines(lambda emit: follow_restart(call.services, name, index, emit))
 
 
+async def preview_removal(call: Call) -> AppRemoved:
+    from daemon.api.app_removal import describe_removal
+
+    await call.services.ledger.read_barrier(deadline=change_deadline(call.services))
+    return describe_removal(call.services, call.path("name"))
+
+
 async def remove_app(call: Call) -> AppRemoved:
     name, deadline = call.path("name"), change_deadline(call.services)
+    removed = await preview_removal(call)
     await call.services.scheduler.remove(name, deadline=deadline)
     try:
         if any(secret.startswith(bucket_secret(name, "")) for secret in call.services.ledger.state.secrets):
@@ -133,8 +141,8 @@ async def remove_app(call: Call) -> AppRemoved:
             await call.services.app_databases.close(name, deadline=deadline)
         finally:
             await remove_app_secrets(call.services.ledger, name, deadline=deadline)
-    sites = site_documents(call.services.ledger.state, name)
-    return {"name": name, "sites": sites} if sites else {"name": name}
+    removed["done"] = True
+    return removed
 
 
 OPERATIONS = (
@@ -165,5 +173,6 @@ OPERATIONS = (
         LINES,
     ),
     Operation("GET", "/v1/apps/{name}/runs", "read", "List recent release commands and cron runs", list_runs, Runs),
+    Operation("GET", "/v1/apps/{name}/removal", "deploy", "Preview the removal of an app", preview_removal, AppRemoved),
     Operation("DELETE", "/v1/apps/{name}", "deploy", "Stop and remove an app", remove_app, AppRemoved),
 )

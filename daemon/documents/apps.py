@@ -110,7 +110,7 @@ class SiteRemoved(TypedDict):
 
     name: str  # App name
     provider: str  # Provider name
-    deleted: bool  # Whether the site was deleted at the provider; false if it was gone already or only forgotten
+    deleted: bool  # Whether the site was deleted at the provider; false if it was gone, forgotten or only previewed
 
 
 class Apps(TypedDict):
@@ -277,10 +277,24 @@ class RestartLine(TypedDict):
     outcome: Literal["restarted", "stalled"] | None  # Null except in the last line; stalled if it made no progress
 
 
+class RemovalEffects(TypedDict):
+    """The things that go with a removed app, and the data that stays."""
+
+    replicas: list[str]  # Ids of the replicas that are stopped
+    releases: list[int]  # Releases that are deleted
+    secrets: list[str]  # Names of the app's own secrets, which are deleted
+    domains: list[str]  # Custom domains that are freed; their certificates are deleted
+    cron_jobs: list[str]  # Names of the cron jobs that end
+    database_role: str | None  # Role whose password is revoked; its schema of the same name stays
+    buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
+
+
 class AppRemoved(TypedDict):
-    """The result of removing an app."""
+    """The result of removing an app, or its preview."""
 
     name: str  # App name
+    done: NotRequired[bool]  # False in a preview; absent on an older node
+    effects: NotRequired[RemovalEffects]  # Absent on an older node
     sites: NotRequired[list[Site]]  # Its sites at providers, which stay online; absent if it has none
 
 

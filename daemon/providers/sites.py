@@ -88,7 +88,7 @@ def publish_site(client: Client, session: Session, request: SiteRequest, *, prog
 
 def remove_site(client: Client, connect: Connect, app: str, provider: str = "", *, progress: Progress) -> SiteRemoved:
     """Delete an app's site at the provider, then its record. The provider may be left out if there is only one."""
-    record = _record_of(client, app, provider)
+    record = record_of(client, app, provider)
     session = connect(record["provider"])
     host = _host_of(session)
     workspace = host.select_workspace(record["workspace"])
@@ -103,12 +103,12 @@ def remove_site(client: Client, connect: Connect, app: str, provider: str = "", 
 
 def forget_site(client: Client, app: str, provider: str) -> SiteRemoved:
     """Drop the record of a site, and leave the site at the provider."""
-    record = _record_of(client, app, provider)
+    record = record_of(client, app, provider)
     client.delete(_path(app, record["provider"]), name=record["name"])
     return {"name": app, "provider": record["provider"], "deleted": False}
 
 
-def _record_of(client: Client, app: str, provider: str) -> Site:
+def record_of(client: Client, app: str, provider: str) -> Site:
     wanted = find_provider(provider, "sites") if provider else None
     sites = [site for site in list_sites(client, app) if wanted is None or site["provider"] == wanted.name]
     if not sites:

@@ -72,12 +72,25 @@ def test_an_apps_role_has_its_own_tables_and_nobody_elses(guestbook: Cluster) ->
         assert (done.status, "permission denied" in done.err) == (4, True), done.err
 
 
+def test_a_removal_can_be_previewed_and_asks_first_if_that_is_turned_on(guestbook: Cluster) -> None:
+    node = guestbook.nodes[1]
+    node.client.post("/v1/apps/guestbook/secrets", {"values": {"MAIL_KEY": "heron"}})
+    node.client.post("/v1/domains", {"name": "guests.example.com", "app": "guestbook"})
+    preview, asked = (node.run("apps", "remove", "guestbook", flag) for flag in ("--dry-run", "--confirm"))
+    assert (preview.status, asked.status) == (0, 4), (preview, asked)
+    for lost in ("release 1", "secret MAIL_KEY", "domain guests.example.com"):
+        assert f"would delete {lost}" in preview.out
+    assert preview.out in asked.err and "heron" not in asked.err
+    assert node.client.get("/v1/apps/guestbook")["release"] == 1
+
+
 def test_the_password_of_an_app_that_was_removed_lets_nobody_in_and_its_tables_stay(guestbook: Cluster) -> None:
     first, second = guestbook.nodes
     found = first.run("apps", "exec", "guestbook", "--", "python", "-c", "import os; print(os.environ['DATABASE_URL'])")
     url = next(word for word in found.out.split() if word.startswith("postgresql://"))
     assert psql(url, "SELECT current_user, current_schema") == "app_guestbook|app_guestbook\n"
-    assert second.run("apps", "remove", "guestbook").status == 0
+    done = second.run("apps", "remove", "guestbook")
+    assert done.status == 0 and "deleted release 1" in done.out and "schema app_guestbook stay" in done.out, done
     refused = subprocess.run(["psql", url, "-c", "SELECT 1"], capture_output=True, text=True)
     assert "password authentication failed" in refused.stderr
     assert ask(first, "SELECT count(*) FROM app_guestbook.guests", "--csv") == "count\n2\n"

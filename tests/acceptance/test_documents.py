@@ -528,6 +528,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("POST", "/v1/apps/web/scale", {"replicas": 2})
     ask("POST", "/v1/apps/web/rollback", {"to": 1})
     _autoscaling(ask, first, bundle)
+    assert ask("GET", "/v1/apps/web/removal")["effects"]["releases"]
     ask("DELETE", "/v1/apps/web")
     ask("GET", "/v1/events")
     ask("GET", "/v1/jobs")

@@ -74,6 +74,8 @@ def test_a_site_is_published_updated_listed_and_removed_at_both_providers(world,
     assert all(url in node.run("apps", "list").out for url in urls.values())
     refused = node.run("apps", "remove", "shop")
     assert refused.status != 0 and "apps remove shop --provider vercel" in refused.err
+    assert urls["vercel"] in node.run("apps", "remove", "shop", "--provider", "vercel", "--dry-run").out
+    assert node.run("apps", "remove", "shop", "--provider", "netlify", "--confirm").status == 4
     for name, double in doubles.items():
         assert len(double.resources()) == 1
         assert node.run("apps", "remove", "shop", "--provider", name, "--json").json["deleted"]

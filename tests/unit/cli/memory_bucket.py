@@ -16,6 +16,7 @@ from cli.storage import commands as storage
 from mesh.errors import ConflictError, UnreachableError, UsageError
 
 PLACE = "/v1/buckets/files/"
+UPLOADED_AT = "2020-01-01T00:00:00Z"
 
 
 class Bucket:
@@ -46,7 +47,8 @@ class Bucket:
             parts = io.BytesIO(content)
             digests = b"".join(hashlib.md5(parts.read(size), usedforsecurity=False).digest() for size in sizes)
             etag = f"{hashlib.md5(digests, usedforsecurity=False).hexdigest()}-{len(sizes)}"
-        return {"key": key, "size_bytes": len(content), "etag": etag, "content_type": self.kinds.get(key, "")}
+        kind = self.kinds.get(key, "")
+        return {"key": key, "size_bytes": len(content), "etag": etag, "content_type": kind, "modified_at": UPLOADED_AT}
 
     def get(self, path: str, **query: Any) -> Any:
         if path == "/v1/buckets":

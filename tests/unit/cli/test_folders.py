@@ -389,7 +389,7 @@ def test_the_summary_counts_everything_and_json_has_none(bucket: Bucket, capsys:
     make("mine", {"same": 0o644, "mode": 0o644, "gone": 0o644})
     assert main(["storage", "upload", "mine", "--json"]) == 0
     printed = capsys.readouterr()
-    assert ([len(json.loads(line)) for line in printed.out.splitlines()], printed.err) == ([4] * 3, "")
+    assert ([len(json.loads(line)) for line in printed.out.splitlines()], printed.err) == ([5] * 3, "")
     Path("mine/gone").unlink()
     make("mine", {"mode": 0o600, "new": 0o644, "empty/": 0o755, "a.tmp": 0o644})
     os.mkfifo("mine/pipe")

@@ -1,0 +1,81 @@
+"""`freecloud apps remove`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from cli import confirmation, output
+from cli.options import client_of
+from cli.providers import sites_apps
+from cli.providers.connect import add_token_flags
+from daemon.client import segment
+from mesh.errors import UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import AppRemoved, RemovalEffects
+
+DESCRIPTION = (
+    "stop an app and permanently delete its releases, its own secrets, its domains with their certificates, "
+    "its database password and its access keys. Its tables, its buckets and shared secrets stay"
+)
+
+
+def configure(parser: argparse.ArgumentParser) -> None:
+    parser.description = DESCRIPTION
+    parser.add_argument("--dry-run", "--plan", action="store_true", help="show what would be deleted; change nothing")
+    confirmation.add_flags(parser, "removing")
+    parser.add_argument("--provider", metavar="NAME", help="delete the app's site at vercel or netlify instead")
+    parser.add_argument("--forget", action="store_true", help="with --provider: leave the site there, but unlist it")
+    add_token_flags(parser)
+
+
+def run(options: argparse.Namespace) -> int:
+    if options.provider is not None:
+        return sites_apps.remove_site(options)
+    for_sites = {"--forget": options.forget, "--token": options.token, "--workspace": options.workspace}
+    for_sites["--no-rotate"] = options.no_rotate
+    if used := [name for name, value in for_sites.items() if value]:
+        raise UsageError(f"{used[0]} needs --provider", hint="add `--provider vercel` or `--provider netlify`")
+    client, path = client_of(options), f"/v1/apps/{segment(options.app)}"
+    if not options.dry_run and confirmation.is_wanted(options):
+        for line in _lines(client.get(f"{path}/removal")):
+            output.note(line)
+        confirmation.require(f"Remove {options.app}?")
+    answer: AppRemoved = client.get(f"{path}/removal") if options.dry_run else client.delete(path)
+    if options.json:
+        output.result(answer)
+    else:
+        for line in _lines(answer):
+            output.line(line)
+    for site in answer.get("sites", []):  # an older daemon sends none
+        output.note(f"its site at {site['provider']} stays online; delete it with {sites_apps.removal_command(site)}")
+    return 0
+
+
+def _lines(answer: AppRemoved) -> Iterator[str]:
+    is_done = answer.get("done", True)
+    yield f"{answer['name']} {'was' if is_done else 'would be'} removed"
+    if "effects" not in answer:  # an older daemon
+        yield "  deleted its releases, its own secrets and its domains"
+        return
+    for verb, past, things in _changes(answer["effects"]):
+        yield f"  {past if is_done else f'would {verb}'} {things}"
+
+
+def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:
+    """Yield a verb, its past tense and its object for each effect."""
+    for verb, past, noun, names in (
+        ("stop", "stopped", "replica", effects["replicas"]),
+        ("delete", "deleted", "release", [str(number) for number in effects["releases"]]),
+        ("delete", "deleted", "secret", effects["secrets"]),
+        ("delete", "deleted", "domain", effects["domains"]),
+        ("delete", "deleted", "cron job", effects["cron_jobs"]),
+    ):
+        if names:
+            yield verb, past, f"{noun}{'s' * (len(names) > 1)} {', '.join(names)}"
+    if role := effects["database_role"]:
+        yield "revoke", "revoked", f"its database password; the tables in schema {role} stay"
+    for bucket in effects["buckets"]:
+        yield "revoke", "revoked", f"its access key; the files in bucket {bucket} stay"

@@ -12,12 +12,10 @@ from functools import cache
 from pathlib import Path
 
 from scheduler.runtimes import procfs
+from scheduler.runtimes.shim_wire import UNATTENDED_STOP_S
 
 INITS = (b"tini", b"tini-static", b"docker-init", b"podman-init", b"catatonit", b"dumb-init")
 """Programs that exit, and so end the container, when the one command that they started exits."""
-
-APPS_STOP_S = 11.0
-"""A shim kills its app 10 seconds after SIGTERM."""
 
 
 @cache
@@ -64,7 +62,7 @@ def _stop_apps() -> None:
     shims = {pid: procfs.start_time_of(pid) for pid in pids if _arguments(pid)[3:4] == [shim]}
     for pid in shims:
         procfs.kill(pid, signal.SIGTERM)
-    deadline = time.monotonic() + APPS_STOP_S
+    deadline = time.monotonic() + UNATTENDED_STOP_S
     while time.monotonic() < deadline and any(procfs.is_running(pid, start) for pid, start in shims.items()):
         time.sleep(0.05)
 

@@ -18,6 +18,10 @@ if TYPE_CHECKING:
 
 DRAIN_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 30.0
+APPS_TIMEOUT_S = 600.0
+"""The longest `stop.grace`."""
+
+QUIET_S = 5.0
 TAKEN_BACK_S = 6.0
 POLL_S = 0.05
 """The daemon is no child of this process: only its lock on the home tells that it is gone."""
@@ -80,11 +84,17 @@ def _wait_until_gone(options: argparse.Namespace) -> None:
     """Return when the daemon and its apps have ended, so that the home may be moved or removed."""
     if node_of(options) or not is_linux():
         return
+    from cli.service.processes import shims_of
     from daemon.config.home import Home, daemon_pid
 
-    home = Home(home_of(options))
-    limit = time.monotonic() + STOP_TIMEOUT_S
+    home, began, is_told = Home(home_of(options)), time.monotonic(), False
+    limit = began + STOP_TIMEOUT_S
     while daemon_pid(home) is not None:
+        if QUIET_S < time.monotonic() - began < APPS_TIMEOUT_S and shims_of(home):
+            if not is_told:
+                output.note("waiting for apps to exit, for as long as their `stop.grace` allows")
+            limit, is_told = time.monotonic() + STOP_TIMEOUT_S, True
+            time.sleep(10 * POLL_S)
         if time.monotonic() > limit:
             raise FailedError(f"the daemon did not stop within {STOP_TIMEOUT_S:.0f} s", hint=f"see {home.daemon_log}")
         time.sleep(POLL_S)

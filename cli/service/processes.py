@@ -13,10 +13,9 @@ from pathlib import Path
 
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FailedError
+from scheduler.runtimes.shim_wire import UNATTENDED_STOP_S
 
 DAEMON_STOP_S = 30.0
-APPS_STOP_S = 15.0
-"""A shim kills its app 10 seconds after SIGTERM."""
 
 SHIM = "/scheduler/runtimes/shim.py"
 POLL_S = 0.05
@@ -84,7 +83,7 @@ def stop_apps(home: Home) -> bool:
     for pid in shims_of(home):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
-    return _wait(lambda: not shims_of(home), APPS_STOP_S)
+    return _wait(lambda: not shims_of(home), UNATTENDED_STOP_S)
 
 
 def _wait(is_done: Callable[[], bool], seconds: float) -> bool:

@@ -100,9 +100,18 @@ def _moving_from(services: Services, member: Member) -> Iterator[HostedGroup]:
                 yield hosted
 
 
+def _replicas_on(services: Services, member: Member) -> int:
+    """Count the replicas that are assigned to a member, or are still finishing their work there."""
+    seen, assignments = observed(services, member.node_id), services.ledger.state.assignments.values()
+    running = seen.record.replicas if seen.record is not None and seen.state == "alive" else ()
+    return len(
+        {each.replica_id for each in assignments if each.node == member.node_id} | {each.replica_id for each in running}
+    )
+
+
 def _left_on(services: Services, member: Member) -> NodeLeaving:
     state = services.ledger.state
-    replicas = sum(assignment.node == member.node_id for assignment in state.assignments.values())
+    replicas = _replicas_on(services, member)
     table = state.layout.table
     others = {other.node_id for other in others_in(state)} - {member.node_id}
     held = [] if table is None else [table.holders(at) for at in range(len(table.places))]

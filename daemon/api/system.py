@@ -122,12 +122,25 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
         seen = services.pulse.count
         left = sum(assignment.node == me for assignment in services.ledger.state.assignments.values())
         if left == 0:
+            await _until_drained(services, emit)
             return
         if left != last:
             last = left
             await emit(_line(f"{left} replica{'s' * (left != 1)} still on this node"))
         with trio.move_on_at(deadline):
             await services.pulse.wait_after(seen)
+
+
+async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:
+    """Wait for the open requests of the replicas that have moved. The lines also keep the client from timing out."""
+    quiet_s = AT_ONCE_S
+    with trio.move_on_after(services.config.limits.http_answer_s):
+        while True:
+            with trio.move_on_after(quiet_s):
+                await services.runner.wait_drained()
+                return
+            await emit(_line("waiting for open requests to finish"))
+            quiet_s = DRAIN_TIMEOUT_S
 
 
 async def list_jobs(call: Call) -> Jobs:

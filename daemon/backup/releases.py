@@ -18,7 +18,7 @@ from daemon.backup.target import commit
 from daemon.s3.management import ensure_bucket
 from daemon.services import Services
 from mesh.names import NodeId
-from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.manifest.manifest import Manifest, decode_manifest, fit_to_level
 from scheduler.service import COPIES, PUSH_S
 
 DATABASE_S = 60.0
@@ -47,6 +47,8 @@ async def restore_release(services: Services, fields: dict[str, Any]) -> list[st
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
     manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
+    if (mesh := services.ledger.state.mesh) is not None:
+        fit_to_level(manifest, mesh.feature_level)
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
     warnings = _missing_labels(services.ledger.state, manifest) if number == app.current else []
     if not services.bundles.has(kept["bundle"]):

@@ -41,7 +41,6 @@ class HeldOrders:
         self._running_apps = running_apps
         self._on_change = on_change
         self._applied = 0
-        self._autoscaled: set[str] = set()
         self._arrived = trio.Event()
         self._taking = trio.Lock()
         self._wake, self._woken = trio.open_memory_channel[None](1)
@@ -58,8 +57,6 @@ class HeldOrders:
         """Follow these orders, unless newer ones are held."""
         if not version.is_newer_than(self.version):
             return
-        # The orders that remove a private app's last replica do not name the app.
-        self._autoscaled = {*orders.autoscaled, *(self.orders.autoscaled if self.orders else ())}
         self.orders, self.version = orders, version
         self._applied = max(self._applied, version.index)  # a recovery can set the index back
         first = min(orders.replicas, key=lambda plan: plan.assignment_index, default=None)
@@ -106,9 +103,6 @@ class HeldOrders:
 
     def apps(self) -> Collection[str]:
         return self._running_apps() | {plan.app for plan in self.plans.values()}
-
-    def is_autoscaled(self, plan: ReplicaPlan) -> bool:
-        return plan.app in self._autoscaled
 
 
 async def _fetch(peers: Peers, caller: Caller, version: OrdersVersion) -> Orders:

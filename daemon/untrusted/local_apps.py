@@ -76,7 +76,9 @@ class LocalApps:
         self._note = note
         self._sql = GuestTunnel(peers, home) if config.hosted else None
         sql_port = self._sql.port if self._sql else 0
-        self._runner_config = RunnerConfig(self._me, name, config.zone, sql_port, for_replicas(config.limits))
+        self._runner_config = RunnerConfig(
+            self._me, name, config.zone, sql_port, for_replicas(config.limits), drain_s=config.limits.http_answer_s
+        )
         self._bundles = BundleStore(
             home.bundles,
             key=identity.derive_key("bundles"),

@@ -54,9 +54,6 @@ class AssignmentSource(Protocol):
     def apps(self) -> Collection[str]:
         """Return the apps whose builds are worth keeping."""
 
-    def is_autoscaled(self, plan: ReplicaPlan) -> bool:
-        """Return whether a replica belongs to the current release of an autoscaled app."""
-
 
 class LedgerAssignments:
     """The assignments in a trusted node's copy of the ledger."""
@@ -86,12 +83,6 @@ class LedgerAssignments:
 
     def apps(self) -> Collection[str]:
         return self._ledger.state.apps
-
-    def is_autoscaled(self, plan: ReplicaPlan) -> bool:
-        state = self._ledger.state
-        if plan.app not in state.apps or state.apps[plan.app].current != plan.release:
-            return False
-        return decode_manifest(state.releases[plan.app, plan.release].manifest).autoscale is not None
 
 
 def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:

@@ -168,6 +168,7 @@ async def make_launch(
         exclusive=plan.exclusive,
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,
+        stop=plan.stop,
         database=around.database if any(name.startswith(DATABASE) for name in plan.secrets) else 0,
         local_ports=(around.s3_port,) if any(name.startswith(BUCKET_KEY) for name in plan.secrets) else (),
     )

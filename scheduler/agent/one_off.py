@@ -27,9 +27,9 @@ from scheduler.agent.context import Surroundings, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.evidence import diagnose_exit
 from scheduler.agent.local_plan import may_renew, stop_reason
-from scheduler.agent.replica import START_S_MAX, STOP_GRACE_S
+from scheduler.agent.replica import START_S_MAX
 from scheduler.agent.replica_files import ReplicaFolder
-from scheduler.manifest.manifest import decode_manifest
+from scheduler.manifest.manifest import STOP_GRACE_S, decode_manifest
 from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.process import read_record
@@ -116,18 +116,19 @@ class OneOff:
         self._before_start = trio.CancelScope()
         self._stop = trio.Event()
         self._stop_reason = ""
-        self._grace_s = STOP_GRACE_S
+        self.finished = trio.Event()  # nothing runs any more, though the ledger may not have the result yet
 
-    def stop(self, reason: str, grace_s: float = STOP_GRACE_S) -> None:
+    def stop(self, reason: str) -> None:
         """End the run early. `reason` completes the sentence "the release command ..."."""
         if not self._stop.is_set():
-            self._stop_reason, self._grace_s = reason, grace_s
+            self._stop_reason = reason
             self._stop.set()
             self._before_start.cancel()
 
     async def run(self) -> None:
         """Run or adopt the command, and report its result."""
         result = await self._start() if self.started is None else await self._adopt(self.started)
+        self.finished.set()
         with suppress(ConflictError):  # the leader has ended the run already
             await _retry(lambda: self._propose(result))
 
@@ -213,6 +214,7 @@ class OneOff:
                 with trio.move_on_after(max(started.started_at + started.timeout_s - boottime(), 0.0)):
                     await self._stop.wait()
                 self.stop(f"timed out after {started.timeout_s:g} s")
+                await run.stop(run.facts.grace_s)
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(stop_when_asked)
@@ -220,7 +222,7 @@ class OneOff:
             nursery.start_soon(self._watch_disk, run, started.disk_bytes)
             ended = await run.wait_exit()
             nursery.cancel_scope.cancel()
-        ended = ended or await run.stop(self._grace_s)
+        ended = ended or await run.wait_exit()
         return self._exited(ended, await self._diagnose(ended))
 
     async def _diagnose(self, ended: RunExit) -> str:
@@ -248,9 +250,10 @@ class OneOff:
             with suppress(OSError):  # the command removed its own folder
                 if watch.is_due() and (wrong := await trio.to_thread.run_sync(watch.look)):
                     self.stop(f"was stopped: {wrong}")
+                    await run.stop(min(run.facts.grace_s, STOP_GRACE_S))
 
     def _exited(self, ended: RunExit, cause: str = "") -> EndRun:
-        """Describe the result. A command that exits with 0 after SIGTERM has not succeeded."""
+        """Describe the result. A command that exits with 0 after the stop signal has not succeeded."""
         if ended.reason == "exited" and ended.code == 0:
             return self._ended(RunState.SUCCEEDED, "", 0)
         if ended.reason == "stopped":

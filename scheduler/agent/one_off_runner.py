@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 FOLDER = ".runs"
 """Holds a folder for each run, beside those of replicas. The dot keeps it from being taken for a replica's."""
 
-SHUTDOWN_GRACE_S = 3.0
-
 
 class OneOffRunner:
     """Keeps the runs on this node equal to those that the ledger places here. It has no task of its own.
@@ -78,15 +76,17 @@ class OneOffRunner:
             if not self._stopping and run_id not in self._runs and run_id not in self._reported:
                 self._begin(nursery, record, None)
 
-    def stop_all(self) -> None:
-        """Stop every run and begin no more, because the node is shutting down."""
+    async def stop_all(self, report_s: float) -> None:
+        """Stop every run and begin no more. After their commands have exited, wait `report_s` for the ledger."""
         self._stopping = True
-        for run in self._runs.values():
-            run.stop("was stopped, because its node shut down", SHUTDOWN_GRACE_S)
-
-    async def wait_ended(self) -> None:
-        while self._runs:
-            await self._ended.wait()
+        runs = tuple(self._runs.values())
+        for run in runs:
+            run.stop("was stopped, because its node shut down")
+        for run in runs:
+            await run.finished.wait()
+        with trio.move_on_after(report_s):
+            while self._runs:
+                await self._ended.wait()
 
     def _begin(self, nursery: trio.Nursery, record: RunRecord, started: Started | None) -> None:
         from scheduler.agent.one_off import OneOff  # most nodes never run one

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import secrets
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from typing import TypeVar
 
@@ -30,10 +32,12 @@ from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.agent.run_monitor import RunMonitor
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
+from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S, Stop
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import (
+    EXCLUSIVE_LIMIT_S,
     EXCLUSIVE_RENEW_EVERY_S,
     RENEW_EVERY_S,
     RENEWAL_LIMIT_S,
@@ -48,18 +52,12 @@ T = TypeVar("T")
 
 START_S_MAX = 20.0
 
-STOP_GRACE_S = 10.0
-"""Between SIGTERM and SIGKILL; Docker and systemd give 10 and 90."""
-
-EXCLUSIVE_GRACE_S = 3.0
-"""The same for an exclusive replica: by the time that the leader places it elsewhere it must be dead for sure."""
-
 LEAVE_S = 1.0
-"""Between saying "stopping" and SIGTERM: by then other nodes' ingress has heard it and sends nothing new. Gossip
+"""Between saying "stopping" and the drain: by then other nodes' ingress has heard it and sends nothing new. Gossip
 needs a few hundred milliseconds; whoever missed it is refused at the tunnel before a byte went, and tries another."""
 
-IDLE_S_MAX = 10.0
-"""How long requests that were begun may hold up a graceful end; a WebSocket or a long download would for ever."""
+DRAIN_S = 60.0
+"""The default time for open requests to finish before the stop signal: as long as the ingress waits for a response."""
 
 
 class Replica:
@@ -91,9 +89,10 @@ class Replica:
         self._is_built = False
         self._life = trio.CancelScope()
         self._retire_reason: str | None = None
-        self._serving = False  # when it was retired
+        self._renewed = -inf  # the boot time from which the run's lease counts
         self._door_open = True
-        self._leave_s, self._idle_s = LEAVE_S, IDLE_S_MAX
+        self._leave_s = 0.0
+        self._draining, self._unhurried = trio.CancelScope(), trio.CancelScope()
         self._reached: Counter[str] = Counter()  # what of the present run is in the node's sums
         self._flooded = False  # its folders have to be emptied before the next start
         self._disk: DiskWatch | None = None
@@ -175,32 +174,35 @@ class Replica:
             log=log,
             stdio=stdio,
             exclusive=False,
+            stop=Stop(),
             renewal_limit_s=RENEWAL_LIMIT_S,
         )
         return await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
 
-    def retire(self, reason: str, *, leave_s: float = LEAVE_S, idle_s: float = IDLE_S_MAX) -> None:
-        """End it for good: gracefully, and its folder goes. `run` returns when that is done.
+    def retire(self, reason: str, *, leave_s: float = LEAVE_S, drain_s: float = DRAIN_S) -> None:
+        """Stop it gracefully and remove its folder; `run` then returns. A further call can only shorten the drain.
 
         Args:
             reason: For people.
-            leave_s: How long it serves on, so that everybody hears of it first.
-            idle_s: How long what was begun may then take to finish.
+            leave_s: How long a healthy replica still takes new requests, so that every node hears of it first.
+            drain_s: How long open requests may then take to finish.
         """
+        self._draining.deadline = min(self._draining.deadline, trio.current_time() + leave_s + drain_s)
         if self._retire_reason is None:
             self._retire_reason = reason
-            self._leave_s, self._idle_s = leave_s, idle_s
-            self._serving = self._health is ReplicaHealth.HEALTHY
+            self._leave_s = leave_s if self._health is ReplicaHealth.HEALTHY and not self.plan.exclusive else 0.0
             self._tell(ReplicaHealth.STOPPING, reason)
             self._life.cancel()
 
+    def hurry(self) -> None:
+        """Cut a retired replica's drain and grace period short, because a new replica needs its id and folder."""
+        self._unhurried.deadline = min(self._unhurried.deadline, trio.current_time() + STOP_GRACE_S)
+
     async def run(self) -> None:
-        """Live until retired (returns) or cancelled (leaves the app running)."""
+        """Live until retired and stopped. Cancellation leaves the app to the next daemon, even while it stops."""
         with self._life:
             await self._live()
-        if self._retire_reason is not None:
-            with trio.CancelScope(shield=True):
-                await self._end()
+        await self._end()
 
     async def _live(self) -> None:
         if self._record is None:
@@ -321,7 +323,8 @@ class Replica:
             nursery.start_soon(self._renew, run)
         if run.facts.exit is None:
             self._tell(ReplicaHealth.UNHEALTHY, f"restarting: {why[0]}")
-            await run.stop(STOP_GRACE_S)
+            async with self._supervising(run):
+                await run.stop(self.plan.stop.grace_s)
         self._count_reached(run)
         healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
         if isinstance(why[0], str):
@@ -356,7 +359,9 @@ class Replica:
     async def _renew(self, run: Run) -> None:
         """Keep the shim's lease. That the run has ended is told by `wait_exit`, not here."""
         while True:
-            await run.renew(self._around.entitled() if self.plan.exclusive else boottime())
+            entitled = self._around.entitled() if self.plan.exclusive else boottime()
+            if await run.renew(entitled):
+                self._renewed = entitled
             self._count_reached(run)
             if self.plan.exclusive:
                 await trio.sleep(EXCLUSIVE_RENEW_EVERY_S)
@@ -374,29 +379,49 @@ class Replica:
             self._tell(ReplicaHealth.BACKING_OFF, self._starts.waiting(wait_s))
             await trio.sleep(wait_s)
 
-    async def _end(self) -> RunExit | None:
-        """The graceful end of a retired replica, and of whatever run an earlier daemon left of it."""
-        run, ended = self._run, None
-        if run is None and self._record is not None and self._record.run_id:
-            run = await self._adopt()
-            self._tell(ReplicaHealth.STOPPING, self._retire_reason or "")
+    async def _end(self) -> None:
+        """Stop a retired replica, or whatever run an earlier daemon left of it."""
+        run = self._run or await self._adopt()
         if run is not None:
-            if self._serving and not self.plan.exclusive and not self.plan.worker:
-                await self._leave(run)
-            ended = await run.stop(EXCLUSIVE_GRACE_S if self.plan.exclusive else STOP_GRACE_S)
+            grace_s = min(self.plan.stop.grace_s, EXCLUSIVE_GRACE_S) if self.plan.exclusive else self.plan.stop.grace_s
+            async with self._supervising(run, renew=not self.plan.exclusive):
+                with self._unhurried:
+                    await self._drain(run, grace_s)
+                    await run.stop(grace_s)
+                if self._unhurried.cancelled_caught:
+                    await run.stop(min(grace_s, STOP_GRACE_S))
         self._run, self._port = None, 0
         await self._around.runtime.abandon(self._folder.installation)
         await trio.to_thread.run_sync(replica_files.remove_folder, self._folder)
-        return ended
 
-    async def _leave(self, run: Run) -> None:
-        """Serve on until everybody has heard of the leaving and what was begun is finished; many apps do neither on
-        SIGTERM. An exclusive replica doesn't wait: its successor does."""
-        with trio.move_on_after(self._leave_s):
-            await run.wait_exit()
-        self._door_open = False
-        with trio.move_on_after(self._idle_s):
+    async def _drain(self, run: Run, grace_s: float) -> None:
+        """Serve until every node has heard of the stop and open requests have finished; many apps exit at a signal.
+
+        An exclusive replica gets only the rest of its lease, less the grace period.
+        """
+        lease_s = max(0.0, self._renewed + EXCLUSIVE_LIMIT_S - grace_s - boottime()) if self.plan.exclusive else inf
+        with self._draining, trio.move_on_after(lease_s):
+            if self._leave_s and not self.plan.worker:
+                with trio.move_on_after(self._leave_s):
+                    await run.wait_exit()
+            self._door_open = False
             await self._around.wait_idle(self.plan.replica_id)
+        self._door_open = False
+
+    @asynccontextmanager
+    async def _supervising(self, run: Run, *, renew: bool = True) -> AsyncIterator[None]:
+        """Keep the lease and the disk limit of a run that is stopping, which can take minutes."""
+
+        async def kill_when_full() -> None:
+            await self._note(await self._watch_disk(run))
+            await run.stop(min(self.plan.stop.grace_s, STOP_GRACE_S))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(kill_when_full)
+            if renew:
+                nursery.start_soon(self._renew, run)
+            yield
+            nursery.cancel_scope.cancel()
 
     def _tell(self, health_now: ReplicaHealth, detail: str) -> None:
         if self._retire_reason is not None and health_now is not ReplicaHealth.STOPPING:

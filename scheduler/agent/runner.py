@@ -32,7 +32,7 @@ from scheduler.agent.context import Bundles, Surroundings
 from scheduler.agent.lease import Entitlement
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
-from scheduler.agent.replica import IDLE_S_MAX, Replica
+from scheduler.agent.replica import DRAIN_S, Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.builds.builder import Builder
 from scheduler.runtimes.logs import prune_logs
@@ -43,10 +43,8 @@ from scheduler.runtimes.sandbox import Sandbox
 
 BARRIER_S_MAX = 5.0
 PRUNE_EVERY_S = 3600.0
-SCALE_DOWN_IDLE_S = 60.0
-"""Nobody chooses the moment of a scale-down, so open requests get as long as the ingress waits for a response."""
-
-STOP_IDLE_S = 2.0
+SHUTDOWN_DRAIN_S = 5.0
+"""The time for open requests to finish when the daemon stops."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +55,7 @@ class RunnerConfig:
     database: int = 0  # port of the SQL database on this machine
     allowance: Allowance = field(default_factory=Allowance)
     s3_port: int = 0
+    drain_s: float = DRAIN_S  # the time for a replica's open requests to finish
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +103,7 @@ class Runner:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger)
         self._source = source
+        self._drain_s = config.drain_s
         self._ledger = ledger
         self._folders = folders
         self._sandbox = sandbox
@@ -188,19 +188,25 @@ class Runner:
             reached=tuple(sorted(self._around.reached.items())),
         )
 
+    async def wait_drained(self) -> None:
+        """Wait until no replica has an open request. Only a replica that has lost its assignment is sure to."""
+        for replica_id in tuple(self._replicas):
+            await self._around.wait_idle(replica_id)
+
     async def stop_all(self, *, deadline: float) -> None:
-        """End every replica of this node, gracefully, and start none: `down`. Their assignments stay in the ledger."""
+        """Stop every replica and run of this node, and start none: `down`. Their assignments stay in the ledger.
+
+        Args:
+            deadline: For reporting the results of runs. It is extended by the time that processes take to exit.
+        """
+        report_s = max(0.0, deadline - trio.current_time())
         self._stopping = "this node is shutting down"
         for replica in self._replicas.values():
-            # Whoever drains a node has done so before; what is still in flight is short, or is not waited for.
-            replica.retire(self._stopping, leave_s=0.0, idle_s=STOP_IDLE_S)
+            replica.retire(self._stopping, leave_s=0.0, drain_s=SHUTDOWN_DRAIN_S)
         if self._runs is not None:
-            self._runs.stop_all()
-        with trio.move_on_at(deadline):
-            while self._replicas:
-                await self._gone.wait()
-            if self._runs is not None:
-                await self._runs.wait_ended()
+            await self._runs.stop_all(report_s)
+        while self._replicas:
+            await self._gone.wait()
 
     def _compare(self, nursery: trio.Nursery) -> None:
         """One round: what should be against what is."""
@@ -208,11 +214,13 @@ class Runner:
             replica_id: Running(replica_id, replica.plan.assignment_index, replica.retiring)
             for replica_id, replica in self._replicas.items()
         }
-        plan = decide(self._assigned(), running, self._source.applied())
+        assigned = self._assigned()
+        plan = decide(assigned, running, self._source.applied())
         for replica_id in plan.stop:
-            replica = self._replicas[replica_id]
-            idle_s = SCALE_DOWN_IDLE_S if self._source.is_autoscaled(replica.plan) else IDLE_S_MAX
-            replica.retire("no longer assigned to this node", idle_s=idle_s)
+            self._replicas[replica_id].retire("no longer assigned to this node", drain_s=self._drain_s)
+        for replica_id, replica in self._replicas.items():
+            if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
+                replica.hurry()  # its app was removed and deployed again
         self._refused.clear()
         for assignment in () if self._stopping else plan.start:
             try:

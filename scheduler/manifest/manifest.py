@@ -34,7 +34,7 @@ S3_LEVEL = 19
 STOP_LEVEL = 22
 """The feature level that adds `stop`."""
 
-GRACE_S_MAX = 600.0
+STOP_GRACE_S, GRACE_S_MAX = 10.0, 600.0
 EXCLUSIVE_GRACE_S = 3.0
 """The longest grace period of an exclusive replica, which must be dead before the leader places its successor."""
 
@@ -125,7 +125,7 @@ class Stop:
     """The `stop` block: the signal that every process gets, and the time until the remaining ones are killed."""
 
     signal: str = "SIGTERM"  # by name, because the numbers differ between architectures
-    grace_s: float = 10.0
+    grace_s: float = STOP_GRACE_S
 
 
 @dataclass(frozen=True, slots=True)

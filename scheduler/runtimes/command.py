@@ -21,8 +21,7 @@ _BUILTINS = frozenset(
 def shell_command(command: str) -> tuple[str, ...]:
     """The arguments that run this line.
 
-    A plain command replaces the shell: signals and exit status are then the app's own, not those of a shell that
-    dies of SIGTERM before its child has finished its work. Assignments before it stay where they are.
+    A plain command replaces the shell: the exit status is then the app's own. Assignments before it stay in place.
     """
     line = command.strip()
     assignments = _ASSIGNMENTS.match(line)

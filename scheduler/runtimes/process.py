@@ -20,6 +20,7 @@ from typing import Any
 import trio
 
 from mesh.errors import FailedError, ProtocolError, UnavailableError
+from scheduler.manifest.manifest import STOP_GRACE_S
 from scheduler.runtimes import confine, procfs
 from scheduler.runtimes.cgroups import MEMORY_BYTES_MIN, NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import LOG_BURST_BYTES, LOG_BYTES_PER_S, LOG_FILES
@@ -144,6 +145,8 @@ class ProcessRuntime:
             "terminal": bool(terminal),
             "owner": self._sandbox.owner_of(launch.replica_id),
             "exclusive": launch.exclusive,
+            "stop_signal": launch.stop.signal,
+            "grace_s": launch.stop.grace_s,
             "renewal_limit_s": launch.renewal_limit_s,
             "entitled": launch.entitled,
             "secrets_folder": str(launch.secrets_folder or ""),
@@ -283,6 +286,7 @@ def _facts(answer: dict[str, Any]) -> RunFacts:
             reached=tuple((str(name), int(times)) for name, times in dict(answer.get("reached", {})).items()),
             oom_kills=int(answer.get("oom_kills", is_oom)),
             oom_message=message,
+            grace_s=float(answer.get("grace_s", STOP_GRACE_S)),
             exit=None
             if ended is None
             else RunExit(

@@ -8,10 +8,12 @@ and giving up belong to `scheduler/agent/replica.py`. A run outlives the daemon 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import field
 from pathlib import Path
 from typing import Protocol
 
 from mesh.dataclass import dataclass
+from scheduler.manifest.manifest import STOP_GRACE_S, Stop
 from scheduler.runtimes.logs import LOG_FILE_BYTES_MAX, LOG_LINE_BYTES_MAX
 from scheduler.runtimes.shim_wire import OUT_OF_MEMORY
 
@@ -99,6 +101,7 @@ class Launch:
     local_ports: tuple[int, ...] = ()  # other loopback ports that it may connect to, such as a build's proxy
     memory_advice: str = MEMORY_ADVICE  # what the user can do if the run is killed for lack of memory
     stdio: Stdio | None = None
+    stop: Stop = field(default_factory=Stop)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +158,7 @@ class RunFacts:
     reached: tuple[tuple[str, int], ...] = ()  # how often it ran into each limit of its `Allowance`, by the setting
     oom_kills: int = 0  # its processes that were killed for lack of memory, whether or not the run survived
     oom_message: str = ""  # describes such a kill, with the limit and advice
+    grace_s: float = STOP_GRACE_S  # from its launch
 
 
 class Run(Protocol):
@@ -171,7 +175,7 @@ class Run(Protocol):
             entitled: CLOCK_BOOTTIME at which that was last known, which may be a while ago.
 
         Returns:
-            False when the run is ending or has ended.
+            False when the run has ended, or is ending for another reason than `stop`.
         """
 
     async def wait_change(self, known: RunFacts) -> RunFacts:
@@ -181,7 +185,10 @@ class Run(Protocol):
         """Wait until the run has ended and nothing of it is left."""
 
     async def stop(self, grace_s: float) -> RunExit:
-        """SIGTERM, and SIGKILL after `grace_s`; returns when nothing of it is left. Safe to repeat and to cancel."""
+        """Signal every process, kill what remains after `grace_s`, and return when nothing is left.
+
+        The lease still applies, so renew it during a long grace period. Safe to repeat and to cancel.
+        """
 
 
 class Runtime(Protocol):

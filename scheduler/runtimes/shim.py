@@ -21,7 +21,7 @@ The protocol, version 1: one JSON object a line, one answer a request, over `con
     {"v": 1, "op": "renew",  "run": ID, "entitled": SECONDS}  a daemon lives; SECONDS of CLOCK_BOOTTIME at which the
                                                               replica was last known to belong here
     {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  the same, by a daemon that just started; noted in the log
-    {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     SIGTERM, then SIGKILL; answered at once
+    {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     the stop signal, then SIGKILL; answered at once
     {"v": 1, "op": "watch",  "run": ID}                       answered now, and by one more line when the run has ended;
                                                               with "changes": true, also by one for each change
 

@@ -19,7 +19,8 @@ from scheduler.runtimes.shim_log import Flow, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
 from scheduler.runtimes.shim_share import FairShare
 from scheduler.runtimes.shim_sockets import SocketBroker
-from scheduler.runtimes.shim_wire import OUT_OF_MEMORY, PROTOCOL_VERSION, decode, encode, refusal
+from scheduler.runtimes.shim_stop import GracePeriod
+from scheduler.runtimes.shim_wire import OUT_OF_MEMORY, PROTOCOL_VERSION, UNATTENDED_GRACE_S, decode, encode, refusal
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
@@ -31,9 +32,9 @@ READ_BYTES = 64 * 1024
 REAP_S_MAX = 5.0
 """How long the dead are waited for after SIGKILL: a process in an uninterruptible wait must not keep the shim."""
 
-SIGTERM, SIGKILL = 15, 9
+SIGKILL = 9
 
-DEFAULT_SIGNALS = ("PIPE", "XFSZ", "HUP", "CHLD", "TERM", "INT", "QUIT", "TSTP", "TTIN", "TTOU")
+DEFAULT_SIGNALS = ("PIPE", "XFSZ", "HUP", "CHLD", "TERM", "INT", "QUIT", "TSTP", "TTIN", "TTOU", "USR1", "USR2")
 """Reset for the app: the shim, or a daemon that was started in the background, may be ignoring them."""
 
 
@@ -67,7 +68,10 @@ class Shim:
         self.start_time = 0
         self.started_ms = 0
         self.info = b""
+        self.is_confined = False  # the sandbox has closed the info pipe; before that, there is no app to wait for
         self.kill_at = 0.0  # monotonic; 0: nobody asked for an end yet
+        self.stop_signal, self.grace_s = str(spec.get("stop_signal", "SIGTERM")), float(spec.get("grace_s", 10.0))
+        self.grace: GracePeriod | None = None  # from the stop signal until SIGKILL
         self.end_reason = "exited"
         self.exit: dict[str, Any] | None = None
         self.leftovers = 0
@@ -90,7 +94,7 @@ class Shim:
         reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         _signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
         _signal.signal(_signal.SIGCHLD, lambda number, frame: None)
-        _signal.signal(_signal.SIGTERM, lambda number, frame: self.end("its supervisor process received SIGTERM", 10.0))
+        _signal.signal(_signal.SIGTERM, lambda *_: self.end("its supervisor process received SIGTERM", self.grace_s))
         _signal.signal(_signal.SIGHUP, _signal.SIG_IGN)
         self.signals = reader
         self._watch(reader, lambda: drain(reader))
@@ -183,27 +187,33 @@ class Shim:
         waits = [self.limit_s / 8]
         if self.kill_at:
             waits.append(self.kill_at - time.monotonic())
-        else:
+        if not self.forsaken:
             waits.append(self.entitled + self.limit_s - boottime())
-            if self.memory:
-                waits.append(self.memory.wait_s())
+        if self.memory and (self.grace or not self.kill_at):
+            waits.append(self.memory.wait_s())
         if self.share.possible:
             waits.append(self.share.wait_s())
         if self.output_paused:
             waits.append(self.flow.wait_s())
-        pauses = (self.sockets.wait_s() if self.sockets else None, self.oom_kills.wait_s())
+        pauses = [part.wait_s() for part in (self.sockets, self.oom_kills, self.grace) if part]
         waits += [pause_s for pause_s in pauses if pause_s is not None]
         return max(0, int(min(waits) * 1000) + 1)
 
     def check_lease(self) -> None:
-        if not self.kill_at and boottime() >= self.entitled + self.limit_s:
+        if not self.forsaken and boottime() >= self.entitled + self.limit_s:
             self.forsaken = True
             # An exclusive app may run elsewhere soon: no grace for it.
-            self.end(f"no contact with the daemon for {self.limit_s:g} s", 0.0 if self.exclusive else 10.0)
+            grace_s = 0.0 if self.exclusive else min(self.grace_s, UNATTENDED_GRACE_S)
+            self.end(f"no contact with the daemon for {self.limit_s:g} s", grace_s)
 
     def check_time(self) -> None:
         now = time.monotonic()
+        if self.grace:
+            self.grace.check()
         if self.kill_at and now >= self.kill_at:
+            if self.grace:
+                self.log.note(f"killing the processes that did not exit in time after {self.stop_signal}")
+            self.grace = None
             self.kill_all()
             self.kill_at = now + 1.0  # again, should something have been forked meanwhile
         if self.output_paused and not self.flow.wait_s():
@@ -214,8 +224,9 @@ class Shim:
             self.sockets.check_time()
         if self.share.possible:
             self.share.check()
-        if self.memory and not self.kill_at and self.memory.is_over():
+        if self.memory and (self.grace or not self.kill_at) and self.memory.is_over():
             self.oom_kills.count += 1
+            self.grace, self.end_reason = None, OUT_OF_MEMORY
             self.end(OUT_OF_MEMORY, 0.0)
         if self.oom_kills.check():
             self.log.note(f"a child process was {self.oom_message}")
@@ -228,8 +239,12 @@ class Shim:
         if not self.kill_at:
             self.end_reason = reason
             self.log.note(f"stopping: {reason}")
-            if grace_s > 0:
-                kill_group(self.group, SIGTERM)
+            if grace_s > 0 and self.group:
+                if self.is_confined:
+                    self.grace = GracePeriod(self.pid, self.group)
+                    self.grace.begin(self.stop_signal)
+                else:
+                    kill_group(self.group, _signal.SIGTERM)
         self.kill_at = min(self.kill_at or kill_at, kill_at)
 
     def reap(self) -> None:
@@ -242,6 +257,8 @@ class Shim:
             if child is None:
                 return
             if child.si_pid == self.pid:
+                if self.grace and self.group == self.pid and self.grace.has_survivors():
+                    return
                 # Still a zombie, so that its number cannot belong to a stranger while its group is killed.
                 self.kill_all()
                 status = os.waitpid(self.pid, 0)[1]
@@ -341,6 +358,7 @@ class Shim:
             return
         self._unwatch(fd)
         os.close(fd)
+        self.is_confined = True
         if self.info:
             try:
                 self.group = int(decode(self.info.decode())["child-pid"])
@@ -362,7 +380,7 @@ class Shim:
             case {"op": "watch"}:
                 client.watching, client.wants_changes = True, request.get("changes") is True
             case {"op": "renew" | "adopt" as op, "entitled": float() | int() as entitled}:
-                if self.kill_at:
+                if self.forsaken or self.end_reason not in ("exited", "stopped"):
                     return refusal("ending", self.end_reason)
                 self.entitled = max(self.entitled, min(float(entitled), boottime()))
                 self.limits.look()
@@ -388,6 +406,7 @@ class Shim:
             "started_ms": self.started_ms,
             "boot_id": boot_id(),
             "ending": bool(self.kill_at),
+            "grace_s": self.grace_s,
             "cgroups": self.cgroups,
             "secrets_folder": self.secrets_folder,
             "exit": self.exit,

@@ -13,6 +13,12 @@ PROTOCOL_VERSION = 1
 OUT_OF_MEMORY = "out of memory"
 """The reason in the exit of a run that was killed for its memory use."""
 
+UNATTENDED_GRACE_S = 10.0
+"""The longest grace period after a run's lease has ended. The leader relies on it when it calls a one-off run lost."""
+
+UNATTENDED_STOP_S = 75.0
+"""Without a daemon, every run has ended after this time: its lease, that grace period, and reaping."""
+
 INFO_FD = 3
 ENV_FD = 4
 SOCKETS_FD = 5

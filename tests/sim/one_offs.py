@@ -15,9 +15,9 @@ from consensus.ledger.ledger_state import LedgerState
 from mesh.names import NodeId
 from scheduler.agent.local_plan import may_renew, runs_on, stop_reason
 from scheduler.agent.one_off import LEDGER_S, LOST, RETRY_S
-from scheduler.agent.replica import STOP_GRACE_S
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes.runtime import RENEW_EVERY_S, RENEWAL_LIMIT_S
+from scheduler.runtimes.shim_wire import UNATTENDED_GRACE_S
 from tests.sim.checkers.commands import Commands
 from tests.sim.client import Answer, Propose
 from tests.sim.history import Outcome
@@ -40,7 +40,7 @@ class Command:
 
     @property
     def _killed_at(self) -> float:
-        return self._entitled + RENEWAL_LIMIT_S + STOP_GRACE_S
+        return self._entitled + RENEWAL_LIMIT_S + UNATTENDED_GRACE_S
 
     @property
     def is_alive(self) -> bool:

@@ -12,7 +12,8 @@ from typing import Protocol
 from gossip.record import ReplicaHealth, ReplicaReport
 from scheduler.agent.backoff import Backoff
 from scheduler.agent.health_gate import HealthGate
-from scheduler.agent.replica import EXCLUSIVE_GRACE_S, LEAVE_S, STOP_GRACE_S
+from scheduler.agent.replica import LEAVE_S
+from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.host import Host
 from tests.sim.shims import Run

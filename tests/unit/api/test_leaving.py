@@ -157,8 +157,16 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
         await _leave_the_pieces(services, MEMBERS[4])
 
 
-def test_a_node_that_is_full_is_not_waited_for() -> None:
+async def test_a_node_that_is_full_is_not_waited_for() -> None:
     services: Any = services_of(settled(MEMBERS[:3]), MEMBERS[:4])
     assert _left_on(services, MEMBERS[2])["partitions"] == PARTITIONS
     services.ledger.state.layout.offers[MEMBERS[3].node_id] = SimpleNamespace(takes=False)
     assert _left_on(services, MEMBERS[2])["empty"]
+
+
+@pytest.mark.parametrize(("is_down", "replicas"), [(False, 1), (True, 0)])
+async def test_a_replica_that_is_still_stopping_is_waited_for(is_down: bool, replicas: int) -> None:
+    services = services_of(settled(MEMBERS[:4]), MEMBERS, away=MEMBERS[4:] if is_down else ())
+    seen: Any = services.views.view()[MEMBERS[4].node_id]
+    seen.record, seen.record_heard_at = SimpleNamespace(replicas=[SimpleNamespace(replica_id="web-1")]), 0.0
+    assert _left_on(services, MEMBERS[4])["replicas"] == replicas

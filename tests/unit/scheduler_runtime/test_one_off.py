@@ -28,11 +28,11 @@ async def until(condition: Callable[[], object]) -> None:
 class Setting:
     """One node with one placed run of a cron job."""
 
-    def __init__(self, home: Path, command: str, timeout: str = "10m", bundle: str = "source") -> None:
+    def __init__(self, home: Path, command: str, timeout: str = "10m", bundle: str = "source", lines: str = "") -> None:
         self.home, self.ledger, self.sources = home, LocalLedger(), Sources()
         self.sources.bundles["source"] = {"note.txt": "from the source"}
         job = f"{{name: job, schedule: '* * * * *', command: '{command}', timeout: {timeout}}}"
-        self.ledger.deploy(f"name: web\ncommand: serve\nsecrets: [KEY]\ncron: [{job}]\n", bundle)
+        self.ledger.deploy(f"name: web\ncommand: serve\nsecrets: [KEY]\ncron: [{job}]\n{lines}", bundle)
         created_ms = self.ledger.state.releases["web", 1].created_ms
         self.run_id = self.ledger.say(
             for_runs(PlaceRun("web", 1, created_ms, self.ledger.me.node_id, "job", created_ms))
@@ -114,3 +114,12 @@ async def test_a_node_that_shuts_down_stops_its_run_and_reports_it(tmp_path: Pat
         await setting.until_begun()
         await node.runner.stop_all(deadline=trio.current_time() + 60)
     assert (await setting.result()).detail == "was stopped, because its node shut down"
+
+
+async def test_a_run_gets_the_stop_signal_of_its_app_and_time_to_finish(tmp_path: Path) -> None:
+    command = '(trap "sleep 0.2; echo saved; exit" HUP; echo begun; while :; do sleep 0.1; done) && echo next'
+    setting = Setting(tmp_path, command, lines="stop: {signal: HUP, grace: 10m}")
+    async with setting.node().running() as node:
+        await setting.until_begun()
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert setting.output() == ["begun", "saved"]

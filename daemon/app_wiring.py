@@ -133,6 +133,7 @@ class Serving:
             runner=self._runner,
             groups=confinement.groups,
             ingress=self._ingress,
+            local=self._local,
             note=mesh.events.add,
         )
 
@@ -203,8 +204,8 @@ class Serving:
         self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
-        await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
-        await nursery.start(S3Service(self._api.services).run, listeners.s3)
+        unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
+        self.parting.servers += [server, unix, await nursery.start(S3Service(self._api.services).run, listeners.s3)]
         nursery.start_soon(self._database.run)
         nursery.start_soon(self._api.services.shards.run, self._api.services)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
@@ -272,8 +273,9 @@ class Serving:
         sandbox = probed or no_rung(self._me)
         addresses, name = mesh.listeners.addresses, member.name if member else mesh.name
         database, s3 = split_address(addresses["sql"])[1], split_address(addresses["s3"])[1]
+        limits = mesh.config.limits
         return Runner(
-            RunnerConfig(self._me, name, zone, database, for_replicas(mesh.config.limits), s3),
+            RunnerConfig(self._me, name, zone, database, for_replicas(limits), s3, limits.http_answer_s),
             ledger=mesh.ledger,
             bundles=self._exchange,
             runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
@@ -301,7 +303,7 @@ class Serving:
             rng=mesh.rng,
         )
         register_landing(mesh.server, self._local)
-        register_detour(mesh.server, mesh.peers)
+        register_detour(mesh.server, mesh.peers, self._local)
         register_link_report(mesh.server, mesh.peers)
         self._ingress.set_wake(self._sleep.wake_for_request)
         self._routes = RouteFollower(

@@ -10,20 +10,29 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger import Ledger
-from daemon.api.clock import wall_ms
+from daemon.api.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
 from gossip.service import Gossip
 from mesh.errors import FreecloudError
 
 if TYPE_CHECKING:
+    from mesh.http.messages import RequestHead
+    from mesh.http.server import HttpServer
     from scheduler.agent.runner import Runner
     from scheduler.ingress.ingress import Ingress
+    from scheduler.ingress.local import LocalReplicas
     from scheduler.runtimes.cgroups import ControlGroups
 
 SHUTDOWN_S = 10.0
-"""For answers under way and for saying goodbye."""
+"""The time for telling the other nodes of a shutdown, and of the runs that it stopped."""
 
-DRAIN_S = 3.0
+DRAIN_S = 5.0
+"""The time for the responses that pass through the daemon."""
+
+LAST_CALLS_S = 1.0
+"""The least time for API and S3 responses, whose ports stay open until the apps' responses have finished."""
+
+ANNOUNCE_S = 3.0
 HAND_OVER_S = 2.0
 RESTART_MS = 60_000
 """SIGTERM stops the daemon only: its apps go on under their shims for so long, and so it is away, not gone."""
@@ -59,6 +68,11 @@ def signalled(replicas: int) -> str:
     )
 
 
+def _follows(request: RequestHead) -> bool:
+    """Check whether a request follows logs or events, so that its response never ends."""
+    return not {b"follow=1", b"follow=true"}.isdisjoint(request.query.split(b"&"))
+
+
 class Parting:
     """Says goodbye, once, for the parts of one start."""
 
@@ -70,6 +84,7 @@ class Parting:
         runner: Runner,
         groups: ControlGroups,
         ingress: Ingress,
+        local: LocalReplicas,
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger
@@ -77,24 +92,28 @@ class Parting:
         self._runner = runner
         self._groups = groups
         self._ingress = ingress
+        self._local = local
         self._note = note
+        self.servers: list[HttpServer] = []
+        """The API and S3 servers."""
 
     async def say_goodbye(self, leaving: Leaving) -> None:
-        """End what has to end, tell whom it concerns; not for longer than `SHUTDOWN_S`."""
-        deadline = trio.current_time() + SHUTDOWN_S
-        with trio.move_on_at(deadline):
-            match leaving:
-                case Leaving.FOR_GOOD:
-                    await self._runner.stop_all(deadline=deadline)
-                    await trio.to_thread.run_sync(self._groups.release)
-                    await self._gossip.leave(deadline)
-                case Leaving.FOR_A_MOMENT:
-                    self._gossip.announce_away(wall_ms() + RESTART_MS)
-                    await self._gossip.told(min(deadline, trio.current_time() + DRAIN_S))
-                    await self._hand_over()
-                case Leaving.FENCED:
-                    await self._runner.stop_all(deadline=deadline)
-            await self._ingress.drain(min(deadline, trio.current_time() + DRAIN_S))
+        """Stop the apps unless the daemon only restarts, tell the other nodes, and finish open responses."""
+        if leaving is not Leaving.FOR_A_MOMENT:
+            await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
+        with trio.move_on_after(SHUTDOWN_S):
+            if leaving is Leaving.FOR_GOOD:
+                await trio.to_thread.run_sync(self._groups.release)
+                await self._gossip.leave(deadline_in(SHUTDOWN_S))
+            elif leaving is Leaving.FOR_A_MOMENT:
+                self._gossip.announce_away(wall_ms() + RESTART_MS)
+                await self._gossip.told(deadline_in(ANNOUNCE_S))
+                await self._hand_over()
+        deadline = deadline_in(DRAIN_S)
+        await self._ingress.drain(deadline, self._local)
+        async with trio.open_nursery() as nursery:
+            for server in self.servers:
+                nursery.start_soon(server.finish, max(deadline, deadline_in(LAST_CALLS_S)), _follows)
 
     async def _hand_over(self) -> None:
         if self._ledger.is_leader and len(self._ledger.quorum().voters) > 1:

@@ -81,7 +81,7 @@ class UntrustedGateway:
 
     async def drain(self) -> None:
         """Finish the requests in progress. This also ends the links that arrived at the ingress."""
-        await self._ingress.drain(trio.current_time() + DRAIN_S)
+        await self._ingress.drain(trio.current_time() + DRAIN_S, self._apps.local)
 
     def visits(self) -> tuple[int, bool]:
         """Return the number of requests and joins since the start, and whether a request is open."""

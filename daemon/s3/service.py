@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     import socket
 
     from daemon.services import Services
+    from mesh.http.server import HttpServer
 
 OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
 
@@ -30,7 +31,9 @@ class S3Service:
         self._services = services
         self._port: Application | None = None
 
-    async def run(self, bound: socket.socket, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(
+        self, bound: socket.socket, task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED
+    ) -> None:
         services = self._services
         limits, room = replace(for_api(services.config.limits), allows_local_plain=True), services.headroom
         tls = None if is_loopback(services.addresses["s3"]) else services.api_tls.choose_for_s3
@@ -39,7 +42,7 @@ class S3Service:
         async with trio.open_nursery() as nursery:
             server = await nursery.start(serve, self._respond, [trio_listener(bound)])
             services.refusals.ask_http(server.statistics)
-            task_status.started()
+            task_status.started(server)
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._port is None:

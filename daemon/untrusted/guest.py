@@ -19,7 +19,7 @@ from daemon.api.clock import wall_ms
 from daemon.cluster.fencing import beside_another, removed
 from daemon.cluster.joining import identity_of
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
-from daemon.cluster.shutdown import Leaving, ending_signals
+from daemon.cluster.shutdown import DRAIN_S, Leaving, ending_signals
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import GuestListeners, trio_listener
@@ -159,6 +159,8 @@ class Guest:
             await self._apps.leave(self._leaving if self._failure is None else Leaving.FENCED)
             if gateway is not None:
                 await gateway.drain()
+            else:
+                await self._apps.local.drain_tunnels(trio.current_time() + DRAIN_S)
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure

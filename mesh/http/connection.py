@@ -16,7 +16,7 @@ import trio
 from mesh.http.exchange import Exchange, Handler, Underway, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
-from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading
+from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading, Via
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
 from mesh.http.slow_lane import COSTLY_TURNS, REFUSED_TURNS, UNWELCOME, SlowLane
@@ -102,8 +102,13 @@ class HttpConnection:
         self._underway: Underway | None = None
         self._exchange: Exchange | None = None  # the one that is handled now
         self.draining = False
+        self._lingers = False
         self.now = 0.0
         """The time, within a shortcut."""
+
+    @property
+    def exchange(self) -> Exchange | None:
+        return self._exchange
 
     @property
     def is_idle(self) -> bool:
@@ -147,6 +152,7 @@ class HttpConnection:
     def drain(self) -> None:
         """Answer what has begun, take no further request: an idle connection ends at once."""
         self.draining = True
+        self._lingers = self.endpoints.via is Via.GATEWAY and self._exchange is not None
         if self._idle is not None:
             self._idle.cancel()
         if self._resting is not None:
@@ -157,6 +163,8 @@ class HttpConnection:
         try:
             await self._serve()
             await see_off(self._stream, self.limits)
+            if self._lingers:  # the response may still be queued in a link that is about to close
+                await linger(self._stream, self.limits, self.pause)
             await self.pause()  # the kernel has up to megabytes to throw away
         except (PeerGone, *BROKEN) as error:
             self._counts.gone += 1

@@ -143,15 +143,21 @@ class HttpServer:
 
     async def drain(self, deadline: float) -> None:
         """Take no more connections, let idle ones end, give those at work until the deadline; then end all."""
+        await self.finish(deadline)
+        self._scope.cancel()
+
+    async def finish(self, deadline: float, is_endless: Callable[[RequestHead], bool] = lambda request: False) -> None:
+        """Take no more requests, and wait for open ones, except upgraded and endless ones. Nothing is cut off."""
         self._draining = self._lane.is_open = self._overdue.is_open = True
         self._accepting.cancel()
         for connection in tuple(self._connections):
             connection.drain()
+            if (exchange := connection.exchange) is not None and (exchange.upgraded or is_endless(exchange.request)):
+                connection.detach()
         with trio.move_on_at(deadline):
             while self._admission.open:
                 self._empty = trio.Event()
                 await self._empty.wait()
-        self._scope.cancel()
 
     def statistics(self) -> HttpStatistics:
         counts = self._counts
@@ -217,6 +223,8 @@ class HttpServer:
 
         with self._accepting:
             await accept_all(list(contexts), admit, shedder)
+        for listener in contexts:  # a refused client can try another node, but a queued one would wait and be reset
+            listener.socket.close()
 
     async def _admit(self, stream: trio.SocketStream, tls: Tls | None) -> None:
         try:

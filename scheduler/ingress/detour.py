@@ -20,25 +20,27 @@ from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from scheduler.ingress.landing import CONNECT_S
+from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
 from scheduler.runtimes.messages import RUNTIME, TunnelRound
 
 View = Callable[[], Mapping[NodeId, MemberView]]
 
 
-def register_detour(server: RpcServer, peers: Peers) -> None:
+def register_detour(server: RpcServer, peers: Peers, local: LocalReplicas) -> None:
     """Bring the tunnels of trusted members on to nodes that these cannot reach."""
 
     async def bring_on(caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         wanted = RUNTIME.decode(header, TunnelRound)
         deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
-        onward = await peers.open_tunnel(
-            wanted.node, TUNNEL_KIND, RUNTIME.encode(wanted.to), deadline=deadline, for_guests=True
-        )
-        try:
-            await join_streams(tunnel, onward)
-        finally:
-            await onward.aclose()
+        with local.tunnel():
+            onward = await peers.open_tunnel(
+                wanted.node, TUNNEL_KIND, RUNTIME.encode(wanted.to), deadline=deadline, for_guests=True
+            )
+            try:
+                await join_streams(tunnel, onward)
+            finally:
+                await onward.aclose()
 
     server.register_tunnel(ROUND_KIND, Role.TRUSTED, bring_on)
 

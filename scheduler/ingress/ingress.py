@@ -22,6 +22,7 @@ from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.context import IngressConfig, IngressContext, Wake, WakeApp
 from scheduler.ingress.demand import Demands
 from scheduler.ingress.hedging import Hedging
+from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames, names_of_apps
 from scheduler.ingress.routes import RouteTable
 from scheduler.ingress.serving import Serving
@@ -153,8 +154,12 @@ class Ingress:
             finally:
                 keeping.cancel()  # after the last request has given back its connection
 
-    async def drain(self, deadline: float) -> None:
-        """Take no more connections, finish what is being answered."""
+    async def drain(self, deadline: float, local: LocalReplicas | None = None) -> None:
+        """Take no more requests, and finish the open ones, including those that other nodes have sent to `local`."""
+        if local is not None:  # first, because their tunnels may use links that arrived at this port
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(local.drain_tunnels, deadline)
+                await self._server.finish(deadline)
         await self._server.drain(deadline)
 
     async def handle(self, exchange: Exchange) -> None:

@@ -25,13 +25,11 @@ def register_landing(server: RpcServer, local: LocalReplicas) -> None:
     async def land(caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         wanted = RUNTIME.decode(header, TunnelTo)
         deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
-        replica = await local.connect(wanted.replica_id, wanted.assignment_index, deadline=deadline)
-        local.tunnels += 1
-        local.tunnels_open += 1
-        try:
-            await join_streams(tunnel, replica)
-        finally:
-            local.tunnels_open -= 1
-            await replica.aclose()
+        with local.tunnel():
+            replica = await local.connect(wanted.replica_id, wanted.assignment_index, deadline=deadline)
+            try:
+                await join_streams(tunnel, replica)
+            finally:
+                await replica.aclose()
 
     server.register_tunnel(TUNNEL_KIND, Role.TRUSTED, land)

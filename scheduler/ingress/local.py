@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import socket
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import trio
 
@@ -139,6 +139,8 @@ class LocalReplicas:
     def __init__(self, local_port: Callable[[str, int], int | None]) -> None:
         self._local_port = local_port
         self.tunnels = self.tunnels_open = 0  # from the ingresses of other nodes: since the start, and now
+        self._is_stopping = False
+        self._no_tunnels = trio.Event()  # set only while the node stops
         self._open: Counter[str] = Counter()
         self._closed = trio.Event()
 
@@ -172,6 +174,31 @@ class LocalReplicas:
         while self._open[replica_id]:
             await self._closed.wait()
         await trio.lowlevel.checkpoint_if_cancelled()
+
+    @contextlib.contextmanager
+    def tunnel(self) -> Iterator[None]:
+        """Count a tunnel of another node's ingress while it is open.
+
+        Raises:
+            RefusedError: This node is stopping; nothing was sent.
+        """
+        if self._is_stopping:
+            raise RefusedError("this node is stopping", hint="retry with another replica", code="tunnel.stale")
+        self.tunnels += 1
+        self.tunnels_open += 1
+        try:
+            yield
+        finally:
+            self.tunnels_open -= 1
+            if self._is_stopping and not self.tunnels_open:
+                self._no_tunnels.set()
+
+    async def drain_tunnels(self, deadline: float) -> None:
+        """Refuse new tunnels, and wait for open ones. Other nodes close their idle ones when they hear of the stop."""
+        self._is_stopping = True
+        if self.tunnels_open:
+            with trio.move_on_at(deadline):
+                await self._no_tunnels.wait()
 
     def connections(self) -> dict[str, int]:
         """How many are open to each replica."""

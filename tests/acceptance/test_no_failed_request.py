@@ -8,9 +8,11 @@ plain GETs, answers that are struck half-way and requests that must not be done 
 from __future__ import annotations
 
 import shutil
+import signal
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -99,6 +101,30 @@ def test_no_get_fails_without_a_response_when_a_node_falls_silent(mesh: Cluster)
         Storm(mesh, client, PAUSE).silent_round()
         failed = [str(shot) for shot in client.stop() if not shot.served]
     assert not failed, "\n".join(failed)
+
+
+def test_a_daemon_that_gets_sigterm_finishes_the_responses_that_pass_through_it(mesh: Cluster, tmp_path: Path) -> None:
+    first = mesh.nodes[0]
+    run(first, "deploy", "--manifest", copy_with(tmp_path, replicas=1))
+    (replica,) = first.client.get(f"/v1/apps/{APP}")["placed"]
+    holder = next(node for node in mesh.nodes if node.name == replica["node"])
+    wait_until(
+        "every node has the route",
+        lambda: all(node.get(APP)[1].get("x-replica") == replica["id"] for node in mesh.nodes),
+    )
+    port = int(holder.addresses["ingress"].rpartition(":")[2])
+    others = [node for node in mesh.nodes if node is not holder]
+    with ThreadPoolExecutor() as pool:
+        work = holder.home / "apps" / replica["id"] / "work"
+        responses = [pool.submit(node.get, APP, "/held", timeout=60) for node in others]
+        wait_until("the app has the requests", lambda: len(list(work.glob("held-*"))) == len(others))
+        holder.signal_daemon(signal.SIGTERM)
+        wait_until("it takes no more requests", lambda: port not in {number for _, number in holder.listens()})
+        (work / "released").touch()
+        assert [response.result()[0] for response in responses] == [200] * len(others)
+    wait_until("it has exited", lambda: holder.pid is None)
+    assert holder.up().status == 0
+    wait_until("the app is served again", lambda: all(node.get(APP)[0] == 200 for node in mesh.nodes))
 
 
 def test_the_only_replica_is_updated_and_moved_without_a_failed_request(mesh: Cluster, tmp_path: Path) -> None:

@@ -107,5 +107,5 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh:
         f"acknowledged; {rows.total()} rows are stored; {len(failed)} of {len(shots)} app requests failed"
     )
     print(*failed, sep="\n")
-    # A stopping daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
+    # The released daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
     assert not [str(shot) for shot in failed if shot.wish.method == "GET" and not shot.torn]

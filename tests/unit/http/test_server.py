@@ -311,6 +311,26 @@ async def test_draining_ends_idle_connections_at_once_and_lets_work_finish() -> 
         await trio.open_tcp_stream(*address)
 
 
+async def test_finishing_does_not_wait_for_an_endless_response_and_closes_the_port() -> None:
+    at_work = trio.Event()
+
+    async def endless(exchange: Exchange) -> None:
+        at_work.set()
+        await trio.sleep_forever()
+
+    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    server = HttpServer(endless)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(server.run, listeners)
+        async with await trio.open_tcp_stream(*listeners[0].socket.getsockname()) as stream:
+            await stream.send_all(GET)
+            await at_work.wait()
+            await server.finish(float("inf"), lambda request: request.method == "GET")
+            await trio.testing.wait_all_tasks_blocked()
+            assert listeners[0].socket.fileno() == -1
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.autojump
 async def test_work_that_outlasts_the_drain_is_ended() -> None:
     at_work = trio.Event()

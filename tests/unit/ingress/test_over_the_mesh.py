@@ -81,7 +81,7 @@ async def two_nodes(folder: Path) -> AsyncIterator[Two]:
         port = listeners[0].socket.getsockname()[1]
         here = LocalReplicas(lambda replica, index: port if (replica, index) == ("web-1", 7) else None)
         register_landing(b.server, here)
-        register_detour(helper.server, helper.peers)
+        register_detour(helper.server, helper.peers, LocalReplicas(lambda replica, index: None))
         cut_off: set[NodeId] = set()
         nothing_here = LocalReplicas(lambda replica, index: None)
         upstreams = MeshUpstreams(

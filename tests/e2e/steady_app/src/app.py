@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 REPLICA = os.environ.get("FREECLOUD_REPLICA", "?")
 SLOW_S = 0.5
@@ -15,7 +16,7 @@ PIECE_S = 0.1
 
 
 class Handler(BaseHTTPRequestHandler):
-    """`/health`, `/fast`, `/slow`, `/stream`; a POST to any of them is the same with a body, which is sent back."""
+    """`/health`, `/fast`, `/slow`, `/stream`, and `/held` until a file appears. The body of a POST is sent back."""
 
     protocol_version = "HTTP/1.1"
     wbufsize = 64 * 1024  # head and body leave together
@@ -34,6 +35,9 @@ class Handler(BaseHTTPRequestHandler):
         if self.path == "/stream":
             self.stream()
             return
+        while self.path == "/held" and not os.access("released", os.F_OK):
+            Path(f"held-{threading.get_ident()}").touch()
+            time.sleep(PIECE_S)
         if self.path == "/slow":
             time.sleep(SLOW_S)
         self.head()

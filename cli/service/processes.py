@@ -13,9 +13,10 @@ from pathlib import Path
 
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FailedError
-from scheduler.runtimes.shim_wire import UNATTENDED_STOP_S
 
 DAEMON_STOP_S = 30.0
+APPS_STOP_S = 75.0
+"""Whatever the grace period, a shim kills its app at most 70 seconds after its daemon has stopped."""
 
 SHIM = "/scheduler/runtimes/shim.py"
 POLL_S = 0.05
@@ -83,7 +84,7 @@ def stop_apps(home: Home) -> bool:
     for pid in shims_of(home):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
-    return _wait(lambda: not shims_of(home), UNATTENDED_STOP_S)
+    return _wait(lambda: not shims_of(home), APPS_STOP_S)
 
 
 def _wait(is_done: Callable[[], bool], seconds: float) -> bool:

@@ -46,8 +46,12 @@ def assign_tier(item: pytest.Item) -> None:
             item.add_marker(pytest.mark.soak)
 
 
+def requires_data() -> bool:
+    return os.environ.get("FREECLOUD_REQUIRE_DATA") == "1"
+
+
 def missing_data(reason: str) -> NoReturn:
     """Skip a test or module that lacks git history or outside test data. Fail if FREECLOUD_REQUIRE_DATA=1."""
-    if os.environ.get("FREECLOUD_REQUIRE_DATA") == "1":
+    if requires_data():
         pytest.fail(f"{reason} (FREECLOUD_REQUIRE_DATA=1)", pytrace=False)
     pytest.skip(reason, allow_module_level=True)

@@ -31,6 +31,7 @@ from tests.e2e.cluster import COMMAND, WAIT_S
 from tests.e2e.internet import Internet, Machine
 from tests.providers.containers import Containers
 from tests.providers.schemas import OpenApi, graphql_schema, path_pattern
+from tests.providers.untyped_graphql import execute_untyped
 
 D = TypeVar("D", bound="Double")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -128,6 +129,7 @@ class Double:
 
     provider: ClassVar[str]
     prefix: ClassVar[str] = ""  # the path of the OpenAPI document's server
+    graphql_file: ClassVar[str] = ""
     variables: ClassVar[dict[str, str]] = {}  # further URL variables, each with its path
 
     def __init__(self, cloud: Cloud) -> None:
@@ -145,6 +147,7 @@ class Double:
         marked = [name for name in dir(type(self)) if hasattr(getattr(type(self), name), "route")]
         self._handlers = sorted((getattr(self, name) for name in marked), key=lambda one: one.route[1].count("{"))
         self.schema = self.load_schema()
+        self._graphql_schema = graphql_schema(self.graphql_file) if self.graphql_file else None
 
     def load_schema(self) -> OpenApi | None:
         return None
@@ -207,13 +210,16 @@ class Double:
         paths = {f"FREECLOUD_{self.provider.upper()}_API": self.prefix, **self.variables}
         return {name: self.url(machine) + path for name, path in paths.items()}
 
-    def execute(self, file: str, request: Request, root: Any) -> dict[str, Any]:
+    def execute(self, request: Request, root: Any) -> dict[str, Any]:
         """Run a GraphQL request. A field is a key or attribute of its parent, or a function `(info, **arguments)`.
 
         `info.context` is the request. A resolver raises `Refusal` or `GraphQLError` for an error in the response.
         """
         query, variables = request.json["query"], request.json.get("variables")
-        result = graphql.graphql_sync(graphql_schema(file), query, root, request, variables)
+        if self._graphql_schema is None:
+            result = execute_untyped(query, root, request, variables or {})
+        else:
+            result = graphql.graphql_sync(self._graphql_schema, query, root, request, variables)
         for error in result.errors or ():
             if error.path is None or not isinstance(error.original_error, Refusal | graphql.GraphQLError):
                 self.violations.append(f"{request.operation}: {error.message}")

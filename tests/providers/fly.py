@@ -15,7 +15,6 @@ from tests.providers.double import Cloud, Double, Refusal, Request, Response, ro
 from tests.providers.resolvers import page_of, resolvers
 from tests.providers.schemas import OpenApi, openapi
 
-SCHEMA = "fly/fly-graphql-schema.graphql"
 PULL_ERROR = "failed to get manifest: the planned image failure"
 REGIONS = ("ams", "iad", "sjc", "syd")
 
@@ -45,6 +44,7 @@ class FlyDouble(Double):
     """`token` is a personal token of the older kind. `add_token` issues macaroons, which cannot create tokens."""
 
     provider = "fly"
+    graphql_file = "fly/fly-graphql-schema.graphql"
     prefix = "/v1"
     variables: ClassVar[dict[str, str]] = {"FREECLOUD_FLY_GRAPHQL_API": ""}
 
@@ -66,7 +66,7 @@ class FlyDouble(Double):
         (container,) = [app.container for app in self.apps.values() if app.container]
         return container
 
-    def load_schema(self) -> OpenApi:
+    def load_schema(self) -> OpenApi | None:
         return openapi("fly/fly-machines-openapi-2026-converted.json", repair)
 
     def error_body(self, status: int, message: str) -> Any:
@@ -100,7 +100,7 @@ class FlyDouble(Double):
 
     @route("POST", "/graphql", public=True, in_schema=False)
     def graphql(self, request: Request) -> Any:
-        return self.execute(SCHEMA, request, self._root)
+        return self.execute(request, self._root)
 
     def on_viewer(self, request: Request, _: Any) -> Any:
         if macaroon := self._macaroon(request):

@@ -82,7 +82,7 @@ class NetlifyDouble(Double):
         self.names_taken = 0
         self.credits = 10_000
 
-    def load_schema(self) -> OpenApi:
+    def load_schema(self) -> OpenApi | None:
         return openapi("netlify/netlify-openapi3-converted.json")
 
     def error_body(self, status: int, message: str) -> Any:

@@ -16,7 +16,6 @@ from tests.providers.containers import Container
 from tests.providers.double import Cloud, Double, Request, route
 from tests.providers.resolvers import page_of, resolvers
 
-SCHEMA = "railway/railway-graphql-introspection.json"
 BUILD_ERROR = "failed to solve: the planned build failure"
 SERVERLESS_ERROR = "Free plan deployments must be serverless."
 PEAK_ERROR = "Free-tier deploys to this region are not available during peak hours."
@@ -62,6 +61,7 @@ class RailwayDouble(Double):
     """`token` is an account token. A token that `accepts` admits is an OAuth token, which cannot manage tokens."""
 
     provider = "railway"
+    graphql_file = "railway/railway-graphql-introspection.json"
 
     def __init__(self, cloud: Cloud) -> None:
         super().__init__(cloud)
@@ -103,7 +103,7 @@ class RailwayDouble(Double):
 
     @route("POST", "/graphql/v2", public=True, in_schema=False)
     def graphql(self, request: Request) -> Any:
-        return self.execute(SCHEMA, request, self._root)
+        return self.execute(request, self._root)
 
     def on_me(self, request: Request, _: Any) -> Any:
         return {"email": "owner@example.com", "name": "Owner", "workspaces": self.workspaces}

@@ -58,7 +58,7 @@ class RenderDouble(Double):
         self.has_card = False
         self.sleep_after_s: float | None = None
 
-    def load_schema(self) -> OpenApi:
+    def load_schema(self) -> OpenApi | None:
         return openapi("render/render-openapi-2025-09.json", add_free_plan)
 
     @property

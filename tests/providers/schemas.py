@@ -1,5 +1,7 @@
 """Validation against the providers' published schemas, which are test data outside the repository.
 
+Without them the doubles run unvalidated, unless FREECLOUD_REQUIRE_DATA=1.
+
 The validator is stricter than OpenAPI in one way: it rejects a property that the schema does not list, so a misspelt
 field cannot pass. It is more lenient in two: `oneOf` means `anyOf`, because the published alternatives overlap, and a
 double may leave required fields out of a response.
@@ -20,30 +22,42 @@ import graphql
 from jsonschema import ValidationError, validators
 from openapi_schema_validator import OAS30Validator
 
-from tests.tiers import missing_data
+from tests.tiers import missing_data, requires_data
 
 SPECS = Path(__file__).resolve().parents[3] / "shared/reference/specs"
 
 
-def _read(file: str) -> str:
-    if not (SPECS / file).exists():
+def require_schemas() -> None:
+    """Skip a test of the validation itself if the schemas are missing."""
+    if not SPECS.exists():
+        missing_data(f"the providers' doubles ran without schema validation: {SPECS} is missing")
+
+
+def _read(file: str) -> str | None:
+    if (SPECS / file).exists():
+        return (SPECS / file).read_text()
+    if requires_data() or SPECS.exists():
         missing_data(f"the provider's schema {SPECS / file} is missing")
-    return (SPECS / file).read_text()
+    return None
 
 
 @cache
-def graphql_schema(file: str) -> graphql.GraphQLSchema:
+def graphql_schema(file: str) -> graphql.GraphQLSchema | None:
     """Load SDL or an introspection result."""
+    if (text := _read(file)) is None:
+        return None
     if file.endswith(".graphql"):
-        return graphql.build_schema(_read(file), assume_valid=True)
-    document = json.loads(_read(file))
+        return graphql.build_schema(text, assume_valid=True)
+    document = json.loads(text)
     return graphql.build_client_schema(document.get("data", document), assume_valid=True)
 
 
 @cache
-def openapi(file: str, repair: Callable[[dict[str, Any]], None] | None = None) -> OpenApi:
+def openapi(file: str, repair: Callable[[dict[str, Any]], None] | None = None) -> OpenApi | None:
     """Load an OpenAPI 3.0 document. `repair` corrects its known faults in place."""
-    document = json.loads(_read(file))
+    if (text := _read(file)) is None:
+        return None
+    document = json.loads(text)
     if repair:
         repair(document)
     return OpenApi(document)

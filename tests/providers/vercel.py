@@ -83,7 +83,7 @@ class VercelDouble(Double):
         self.token_records: dict[str, dict[str, Any]] = {}
         self._record(self.token)
 
-    def load_schema(self) -> OpenApi:
+    def load_schema(self) -> OpenApi | None:
         return openapi("vercel/vercel-openapi-2025-10.json", add_missing_parameters)
 
     def error_body(self, status: int, message: str) -> Any:

@@ -11,6 +11,7 @@ from scheduler.providers.api import ProviderApi
 from scheduler.providers.catalog import open_adapter
 from tests.providers.double import DROP
 from tests.providers.render import RenderDouble
+from tests.providers.schemas import require_schemas
 from tests.providers.suite import NAME, SPEC, NodeHostSuite
 
 FROM_REPO = replace(SPEC, image="", repo="https://git.example.com/freecloud")
@@ -62,6 +63,7 @@ class TestRender(NodeHostSuite):
 
     @pytest.mark.parametrize("change", [{"ownerID": "x"}, {"autoDeploy": False}, {"serviceDetails": {"plan": "none"}}])
     def test_the_double_refuses_what_the_schema_forbids(self, double, change):
+        require_schemas()
         api = ProviderApi("render", "", lambda: double.token)
         body = {"type": "web_service", "name": NAME, "ownerId": "tea-first", "serviceDetails": {"runtime": "docker"}}
         assert api.request("POST", "/services", "create", body=body | change, accept=[400]).status == 400

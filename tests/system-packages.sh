@@ -1,6 +1,8 @@
 #!/bin/sh
 # Installs the Debian packages that some tests need. Without root or apt it says so and leaves; those tests then
 # skip by name. With the argument `soak`, it also installs Rails, and what builds and runs the container image.
+# The tests start their own servers, so a new package's services are neither started nor enabled. No setting of the
+# machine is changed for that: the packages' scripts find without-services.sh first on their PATH.
 set -u
 wanted="bubblewrap iptables nftables strace iproute2 xfsprogs faketime dbus gnome-keyring libsecret-tools openssh-client postgresql-15 libpostgresql-jdbc-java pebble chromium prometheus prometheus-alertmanager influxdb curl nginx tinyproxy-bin coturn varnish"
 [ "${1-}" != soak ] || wanted="$wanted podman netavark aardvark-dns buildah runc debootstrap ruby-activerecord ruby-railties ruby-pg openssh-server"
@@ -35,21 +37,27 @@ if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null 2>&1; then
     echo "not installed, tests that need them will skip:$missing" >&2
     exit 0
 fi
-export DEBIAN_FRONTEND=noninteractive
-# PostgreSQL's package would start a server for the whole machine; tests start their own (tests/postgres.py).
-without_cluster() {
-    case "$missing" in *postgresql*) ;; *) return 0 ;; esac
-    apt-get install -qq -y --no-install-recommends postgresql-common || return 1
-    sed -i 's/^#\?create_main_cluster.*/create_main_cluster = false/' /etc/postgresql-common/createcluster.conf
-}
-# The same goes for the other servers. A masked service stays stopped when its package is installed.
-without_services() {
-    [ -d /run/systemd/system ] || return 0
-    for service in nginx coturn influxdb prometheus-alertmanager varnish; do
-        case "$missing " in *" $service "*) systemctl mask --quiet "$service" || return 1 ;; esac
-    done
-    case "$missing " in *" openssh-server "*) systemctl mask --quiet ssh.service ssh.socket || return 1 ;; esac
-}
-install() { without_cluster && without_services && apt-get install -qq -y --no-install-recommends $missing; }
-install >/dev/null 2>&1 || { apt-get update -qq && install; } >/dev/null 2>&1 || echo "could not install:$missing" >&2
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+tools=$(mktemp -d) || exit 1
+trap 'rm -rf "$tools"' EXIT
+trap 'exit 130' HUP INT QUIT TERM
+path=/usr/sbin:/usr/bin:/sbin:/bin
+eval "$(apt-config shell path DPkg::Path)"
+dpkg-query -W -f '${db:Status-Status} ${Package}\n' >"$tools/packages" || exit 1
+for tool in deb-systemd-helper deb-systemd-invoke invoke-rc.d pg_createcluster service systemctl update-rc.d; do
+    install -m 755 "$(dirname "$0")/without-services.sh" "$tools/$tool" || exit 1
+done
+command -v systemctl >/dev/null 2>&1 || rm "$tools/systemctl"
+if [ ! -x "$tools/service" ]; then
+    echo "not installed, because programs cannot run from $tools (set TMPDIR):$missing" >&2
+    exit 0
+fi
+flags="-qq -y --no-install-recommends --no-remove"
+download() { apt-get install $flags --download-only $missing; }
+# Ctrl-C waits for this step. A package left half installed would start its service during the next run of dpkg.
+unpack() { setsid --wait apt-get install $flags --no-download -o "DPkg::Path=$tools:$path" $missing; }
+if ! { { download || { apt-get update -qq && download; }; } && unpack; } </dev/null >"$tools/log" 2>&1; then
+    tail -n 5 "$tools/log" >&2
+    echo "could not install:$missing" >&2
+fi
 exit 0

@@ -326,6 +326,7 @@ PRINTED: dict[str, Any] = {
     "backup schedule remove": backup_schedule.BackupScheduleState,
     "secrets set": credentials.SecretChanged,
     "secrets list": credentials.Secrets,
+    "secrets discard": credentials.SecretsDiscarded,
     "secrets rm": credentials.SecretChanged,
     "status": status.Status,
     "alerts": alerts.Alerts,

@@ -25,7 +25,7 @@ from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.manifest.app_secrets import with_app_secrets
+from scheduler.manifest.app_secrets import with_pending_secrets
 from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
@@ -113,7 +113,6 @@ class Scheduler:
         """
         manifest = parse_manifest(manifest_text)
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
-        manifest = with_app_secrets(manifest, self._ledger.state.secrets)
         self._check(manifest)
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
@@ -249,7 +248,7 @@ class Scheduler:
 
     async def plan(self, manifest_text: str, *, deadline: float) -> Forecast:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
-        manifest = with_app_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
+        manifest = with_pending_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
         self._check(manifest)
         return forecast_deploy(look(trio.current_time(), self._ledger.state, self._sights()), manifest)
 
@@ -307,6 +306,7 @@ class Scheduler:
     ) -> tuple[int, str]:
         """Propose the release under the next free number; return that number and the notice about the scale."""
         size = self._store.size_of(bundle)
+        manifest = with_pending_secrets(manifest, self._ledger.state.secrets)
         encoded = encode_manifest(fit_to_level(manifest, self._level()))
         for attempt in range(RETRIES):
             number = self._next_number(manifest.name)

@@ -34,6 +34,7 @@ POLL_S = 0.25
 
 def save(archive: SectionWriter, context: Context) -> Counts:
     counts = Counter(dict.fromkeys(("apps", "releases", "secrets", "domains", "s3_keys", "sites", "remotes"), 0))
+    counted: set[tuple[str, str]] = set()
     for kind, fields in read_records(context, "apps"):
         if kind == "app":
             counts.update(apps=1, releases=len(fields["releases"]))
@@ -41,17 +42,19 @@ def save(archive: SectionWriter, context: Context) -> Counts:
             continue
         archive.add(kind, fields)
         if kind == "secret":
-            counts.update(_count_secret(fields))
+            counts.update(_count_secret(fields, counted))
         elif f"{kind}s" in counts:
             counts[f"{kind}s"] += 1
     return dict(counts)
 
 
-def _count_secret(fields: dict[str, Any]) -> Counts:
-    """Count as `secrets list` and `storage keys list` do. One record holds all secrets of an app."""
+def _count_secret(fields: dict[str, Any], counted: set[tuple[str, str]]) -> Counts:
+    """Count as `secrets list` and `storage keys list` do. An app's records can repeat a variable."""
     name = fields["name"]
     if name.startswith("env:"):
-        return {"secrets": len(json.loads(base64.b64decode(fields["value"])))}
+        new = {(name.split(":")[1], variable) for variable in json.loads(base64.b64decode(fields["value"]))} - counted
+        counted |= new
+        return {"secrets": len(new)}
     return {"secrets": int(":" not in name), "s3_keys": int(name.startswith("s3:"))}
 
 

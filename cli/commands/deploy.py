@@ -45,7 +45,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         "--env-file",
         action="append",
         metavar="FILE",
-        help="store the variables of a .env file as secrets of the app; later deploys keep them",
+        help="store the variables of a .env file as secrets of the app, from this release on",
     )
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     parser.add_argument(

@@ -14,7 +14,7 @@ from daemon.client import segment
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.credentials import SecretChanged, Secrets
+    from daemon.documents.credentials import SecretChanged, Secrets, SecretsDiscarded
 
 INPUT_BYTES_MAX = 1024 * 1024
 """Bounds what is read into memory. The daemon has a lower limit and reports it."""
@@ -27,16 +27,23 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     put = verb(place, "set", "set a secret from stdin or a prompt", set_secret, "freecloud secrets set KEY < file")
     about(put, "name", "secret", nargs="+", help="secret name, as used in app.yaml; or one or more NAME=VALUE")
     about(put, "--app", "app", help="give it to this app only; app.yaml does not need to list it")
+    put.add_argument("--pending", action="store_true", help="with --app: apply it only with the next deploy")
     show = verb(place, "list", "list secrets without their values", list_secrets, "freecloud secrets list")
     about(show, "--app", "app", help="list only the secrets that this app gets")
     remove = verb(place, "rm", "remove a secret", remove_secret, "freecloud secrets rm KEY")
     about(remove, "name", "secret", help="secret name, as used in app.yaml")
     about(remove, "--app", "app", help="remove one of this app's own secrets, such as one from --env-file")
+    summary = "remove pending values, such as those of a failed deploy"
+    discard = verb(place, "discard", summary, discard_pending, "freecloud secrets discard --app shop")
+    about(discard, "name", "secret", nargs="?", help="secret name (default: all that are pending)")
+    about(discard, "--app", "app", required=True, help="the app; it keeps the values of its stable release")
 
 
 def set_secret(options: argparse.Namespace) -> int:
     words: list[str] = options.name
     app = _app_of(options)
+    if options.pending and not app:
+        raise UsageError("--pending needs --app", why="only an app's own secrets can wait for its next deploy")
     if len(words) == 1 and "=" not in words[0]:
         values = {words[0]: _asked_value(words[0])}
     else:
@@ -49,7 +56,7 @@ def set_secret(options: argparse.Namespace) -> int:
     if app:
         from cli.project.app_secrets import set_app_secrets
 
-        for warning in set_app_secrets(client, app, values)["warnings"]:
+        for warning in set_app_secrets(client, app, values, pending=options.pending)["warnings"]:
             output.warn(warning)
     for name, value in values.items():
         answer: SecretChanged = {"name": name}
@@ -57,6 +64,8 @@ def set_secret(options: argparse.Namespace) -> int:
             answer = client.call("PUT", f"/v1/secrets/{segment(name)}", body={"value": value})
         if options.json:
             output.result(answer)
+        elif options.pending:
+            output.note(f"{name} is set for the next deploy of {app}")
         elif app:
             output.note(f"{name} is set for {app}; apply it with `freecloud apps restart {app}` or a deploy")
         else:
@@ -117,7 +126,9 @@ def list_secrets(options: argparse.Namespace) -> int:
         output.result({**answer, "secrets": shared, "app_secrets": own})
         return 0
     rows = [[secret["name"], secret["updated_at"], ", ".join(secret["apps"]) or "-"] for secret in shared]
-    rows += [[secret["name"], secret["updated_at"], f"{secret['app']} only"] for secret in own]
+    for each in own:
+        note = " (pending until a deploy succeeds)" if each.get("pending") else ""
+        rows.append([each["name"], each["updated_at"], f"{each['app']} only{note}"])
     output.table(["name", "updated", "apps"], rows, empty=f"no secrets for {app}" if app else "no secrets")
     return 0
 
@@ -130,4 +141,20 @@ def remove_secret(options: argparse.Namespace) -> int:
         output.result(answer)
     else:
         output.note(f"{answer['name']} was removed; running apps keep its value until they restart")
+    return 0
+
+
+def discard_pending(options: argparse.Namespace) -> int:
+    app = _app_of(options)
+    assert app is not None, "the parser requires it"
+    if options.name == "":
+        raise UsageError("the secret's name is empty", hint="give a name, or omit it to discard all pending values")
+    query = f"?secret={segment(options.name)}" if options.name else ""
+    answer: SecretsDiscarded = client_of(options).delete(f"/v1/apps/{segment(app)}/pending-secrets{query}")
+    if options.json:
+        output.result(answer)
+    elif names := answer["discarded"]:
+        output.note(f"{app}: discarded {output.count(len(names), 'pending value')}: {', '.join(names)}")
+    else:
+        output.note(f"{app} has no pending values")
     return 0

@@ -13,10 +13,18 @@ if TYPE_CHECKING:
 
 
 def set_app_secrets(
-    client: Client, app: str, values: Mapping[str, str], *, manifest: str | None = None, dry_run: bool = False
+    client: Client,
+    app: str,
+    values: Mapping[str, str],
+    *,
+    manifest: str | None = None,
+    pending: bool = False,
+    dry_run: bool = False,
 ) -> AppSecretsChanged:
     """Store the values, or only check them. With a manifest, the node skips those that the app cannot use."""
     request = {"values": values, "manifest": manifest, "dry_run": dry_run}
+    if pending:  # an older node refuses the field
+        request["pending"] = True
     try:
         answer: AppSecretsChanged = client.post(f"/v1/apps/{segment(app)}/secrets", request)
     except MissingError as error:

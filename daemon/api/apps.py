@@ -10,6 +10,7 @@ from daemon.api.operations import ARCHIVE, Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.restarts import follow_restart
 from daemon.api.run_views import run_documents
+from daemon.api.secrets import app_secrets_of
 from daemon.api.sites import site_documents
 from daemon.api.views import app_document, app_summary
 from daemon.documents.apps import App as AppDocument
@@ -110,6 +111,7 @@ async def scale_app(call: Call) -> Scaled:
 async def rollback_app(call: Call) -> RolledBack:
     wanted = await json_of(call, ROLLBACK)
     deadline = change_deadline(call.services)
+    await app_secrets_of(call.services).promote(call.path("name"), deadline=deadline)
     release = await call.services.scheduler.rollback(call.path("name"), wanted.get("to"), deadline=deadline)
     return {"name": call.path("name"), "release": release}
 

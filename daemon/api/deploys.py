@@ -17,6 +17,7 @@ from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, fail
 from daemon.api.domains import check_domains
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
+from daemon.api.secrets import app_secrets_of
 from daemon.api.views import app_document, observed, replica_document, report_of
 from daemon.documents.apps import (
     DeployLine,
@@ -73,6 +74,10 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
         from daemon.s3.apps import open_bucket
 
         notices += await open_bucket(services, manifest, manifest_text, deadline=deadline)
+    secrets = app_secrets_of(services)
+    await secrets.promote(name, deadline=deadline)
+    if not manifest.untrusted and (pending := secrets.pending(name)):
+        notices.append(f"the release gets new values for {', '.join(pending)}")
     deployed = await services.scheduler.deploy(manifest_text, bundle, deadline=deadline)
     text = f"created release {deployed.release}"
     await emit(_line(name, deployed.release, text, debts=deployed.debts, output=(*deployed.notices, *notices)))
@@ -230,6 +235,7 @@ class _Rollout:
             warnings = [
                 *told["debts"],
                 *kills,
+                *await _promote_secrets(services, app.name),
                 *exposure_warnings(services.ledger.state, app.name, is_gateway=is_gateway),
             ]
             await self._relay.drain()
@@ -240,16 +246,32 @@ class _Rollout:
         why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"
         if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
+        warnings = _pending_warnings(services, app.name)
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
             kept = f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"
-            return _line(app.name, release, f"{why}; {kept}", "rolled-back", log=log)
+            return _line(app.name, release, f"{why}; {kept}", "rolled-back", log=log, debts=warnings)
         kept = (
             "not rolled back, because app.yaml sets rollback: false"
             if app.previous_stable not in (0, release)
             else "there is no earlier release to roll back to"
         )
-        return _line(app.name, release, f"{why}; {kept}", "failed", log=log)
+        return _line(app.name, release, f"{why}; {kept}", "failed", log=log, debts=warnings)
+
+
+async def _promote_secrets(services: Services, name: str) -> list[str]:
+    """Delete the values that a stable release has replaced. A failure is a warning, because the release has its own."""
+    try:
+        await app_secrets_of(services).promote(name, deadline=change_deadline(services))
+    except FreecloudError as error:
+        return [f"any replaced values of the app's secrets stay stored until its next deploy: {error}"]
+    return []
+
+
+def _pending_warnings(services: Services, name: str) -> list[str]:
+    names = ", ".join(app_secrets_of(services).pending(name))
+    cure = f"`freecloud secrets discard --app {name}` removes them"
+    return [f"the new values of {names} stay pending for the next deploy; {cure}"] if names else []
 
 
 def _removed(name: str) -> MissingError:

@@ -11,16 +11,18 @@ from daemon.api.clock import wall_ms, when
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.patience import change_deadline
 from daemon.api.string_maps import strings_of
-from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets
+from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
 from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from scheduler.manifest.app_secrets import PENDING_LEVEL
 from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest, decode_manifest
 from scheduler.service import parse_manifest
 
 SET = schema(("value",), value="string")
-SET_FOR_APP = schema(("values",), values="object", manifest="string", dry_run="boolean")
+SET_FOR_APP = schema(("values",), values="object", manifest="string", pending="boolean", dry_run="boolean")
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
 VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 APP = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -37,7 +39,8 @@ async def list_secrets(call: Call) -> Secrets:
         release = state.releases[app.name, app.current]
         for name in decode_manifest(release.manifest).secrets:
             users.setdefault(name, []).append(app.name)
-    store = _app_secrets(call)
+    store = app_secrets_of(call.services)
+    pending = {app: set(store.pending(app)) for app in store.apps()}
     return {
         "secrets": [
             {"name": secret.name, "updated_at": when(secret.updated_ms), "apps": users.get(secret.name, [])}
@@ -45,8 +48,8 @@ async def list_secrets(call: Call) -> Secrets:
             if NAME.fullmatch(secret.name)  # others are the mesh's own
         ],
         "app_secrets": [
-            {"app": app, "name": name, "updated_at": when(variable.updated_ms)}
-            for app in store.apps()
+            {"app": app, "name": name, "updated_at": when(variable.updated_ms), "pending": name in pending[app]}
+            for app in pending
             for name, variable in sorted(store.read(app).items())
         ],
     }
@@ -73,7 +76,7 @@ async def remove_secret(call: Call) -> SecretChanged:
     try:
         await call.services.ledger.propose(RemoveSecret(name), deadline=change_deadline(call.services))
     except MissingError as error:
-        store = _app_secrets(call)
+        store = app_secrets_of(call.services)
         owner = next((app for app in store.apps() if name in store.read(app)), "")
         hint = f"add `--app {owner}` to remove that app's own secret" if owner else "see `freecloud secrets list`"
         raise MissingError(error.what, hint=hint) from error
@@ -81,7 +84,10 @@ async def remove_secret(call: Call) -> SecretChanged:
 
 
 async def set_app_secrets(call: Call) -> AppSecretsChanged:
-    """Store secrets of one app. With the manifest that is about to be deployed, skip those that it cannot use."""
+    """Store secrets of one app.
+
+    With the manifest that is about to be deployed, they are pending, and those that it cannot use are skipped.
+    """
     app, request = _app_of(call), await json_of(call, SET_FOR_APP)
     values, state = strings_of(request, "values"), call.services.ledger.state
     if not all(VARIABLE.fullmatch(name) for name in values):
@@ -93,21 +99,27 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     elif app in state.apps:
         manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
     if values:
-        _check_supported(call, app, manifest)
+        _check_supported(call, app, manifest, pending=bool(request.get("pending")))
     unusable = {name: why for name, value in values.items() if (why := _why_unusable(name, value, manifest))}
     if unusable and not is_deploy:
         name = min(unusable)
         raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
     values = {name: value for name, value in values.items() if name not in unusable}
-    store, deadline = _app_secrets(call), change_deadline(call.services)
+    store, deadline = app_secrets_of(call.services), change_deadline(call.services)
+    is_pending = (is_deploy or request.get("pending")) and _level(call) >= PENDING_LEVEL
     if request.get("dry_run"):
         if values:
             await call.services.ledger.read_barrier(deadline=deadline)
         variables = store.preview(app, values)
     else:
-        variables = await store.update(app, values, deadline=deadline)
+        await (store.stage if is_pending else store.update)(app, values, deadline=deadline)
+        variables = store.read(app)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
     warnings += _conflicts(app, variables, manifest)
+    if values and is_deploy and not is_pending and app in state.apps:
+        warnings.append(
+            "until every trusted node is upgraded, the old release gets these values too, even if the deploy fails"
+        )
     return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
 
 
@@ -122,12 +134,17 @@ def _conflicts(app: str, variables: Variables, manifest: Manifest | None) -> lis
     return found
 
 
-def _check_supported(call: Call, app: str, manifest: Manifest | None) -> None:
+def _level(call: Call) -> int:
     mesh = call.services.ledger.state.mesh
-    if mesh is not None and mesh.feature_level < APPS_LEVEL:
+    return 0 if mesh is None else mesh.feature_level
+
+
+def _check_supported(call: Call, app: str, manifest: Manifest | None, *, pending: bool) -> None:
+    feature, needed = ("pending secrets", PENDING_LEVEL) if pending else ("secrets of a single app", APPS_LEVEL)
+    if _level(call) < needed:
         raise UpgradeNeeded(
-            "secrets of a single app need a newer version on every trusted node",
-            why=f"the mesh is at feature level {mesh.feature_level}, and this needs {APPS_LEVEL}",
+            f"{feature} need a newer version on every trusted node",
+            why=f"the mesh is at feature level {_level(call)}, and this needs {needed}",
             hint="upgrade the remaining nodes",
         )
     if manifest is not None and manifest.name != app:
@@ -152,8 +169,14 @@ def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
 
 async def remove_app_secret(call: Call) -> SecretChanged:
     name = call.path("secret")
-    await _app_secrets(call).remove(_app_of(call), name, deadline=change_deadline(call.services))
+    await app_secrets_of(call.services).remove(_app_of(call), name, deadline=change_deadline(call.services))
     return {"name": name}
+
+
+async def discard_pending_secrets(call: Call) -> SecretsDiscarded:
+    app, name = _app_of(call), call.request.query_params.get("secret")
+    names = await app_secrets_of(call.services).discard(app, name, deadline=change_deadline(call.services))
+    return {"app": app, "discarded": names}
 
 
 def _app_of(call: Call) -> str:
@@ -163,8 +186,8 @@ def _app_of(call: Call) -> str:
     return app
 
 
-def _app_secrets(call: Call) -> AppSecrets:
-    return AppSecrets(call.services.ledger, SealedSecrets(call.services.ledger, call.services.keys))
+def app_secrets_of(services: Services) -> AppSecrets:
+    return AppSecrets(services.ledger, SealedSecrets(services.ledger, services.keys))
 
 
 OPERATIONS = (
@@ -188,5 +211,14 @@ OPERATIONS = (
         "Remove a secret of one app",
         remove_app_secret,
         SecretChanged,
+    ),
+    Operation(
+        "DELETE",
+        "/v1/apps/{name}/pending-secrets",
+        "deploy",
+        "Discard the pending values of an app's secrets, or of one",
+        discard_pending_secrets,
+        SecretsDiscarded,
+        query=schema(secret="string"),
     ),
 )

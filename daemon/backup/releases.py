@@ -17,7 +17,9 @@ from daemon.api.views import observed
 from daemon.backup.target import commit
 from daemon.s3.management import ensure_bucket
 from daemon.services import Services
+from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
+from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch
 from scheduler.manifest.manifest import Manifest, decode_manifest, fit_to_level
 from scheduler.service import COPIES, PUSH_S
 
@@ -47,8 +49,7 @@ async def restore_release(services: Services, fields: dict[str, Any]) -> list[st
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
     manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
-    if (mesh := services.ledger.state.mesh) is not None:
-        fit_to_level(manifest, mesh.feature_level)
+    _check_level(services.ledger.state, manifest)
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
     warnings = _missing_labels(services.ledger.state, manifest) if number == app.current else []
     if not services.bundles.has(kept["bundle"]):
@@ -66,6 +67,20 @@ async def restore_release(services: Services, fields: dict[str, Any]) -> list[st
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
     await commit(services, for_runs(RestoreRelease(app, release, kept["is_released"], slots)))
     return warnings
+
+
+def _check_level(state: LedgerState, manifest: Manifest) -> None:
+    """Refuse a release that an older node of this mesh could not run."""
+    fit_to_level(manifest, state.mesh.feature_level if state.mesh else 0)
+    for name in manifest.secrets:
+        check_secret_level(state, name)
+
+
+def check_secret_level(state: LedgerState, name: str) -> None:
+    if is_batch(name) and state.mesh is not None and state.mesh.feature_level < PENDING_LEVEL:
+        why = f"the mesh is at feature level {state.mesh.feature_level}, and they need {PENDING_LEVEL}"
+        hint = "upgrade all trusted nodes, and repeat the restore"
+        raise UpgradeNeeded("cannot restore the secrets of an app", why=why, hint=hint)
 
 
 async def _open_resources(services: Services, manifest: Manifest) -> list[str]:

@@ -61,6 +61,7 @@ async def _secret(services: Services, fields: Fields) -> list[str]:
     name, value = fields["name"], base64.b64decode(fields["value"], validate=True)
     if treatment_of(name) not in (Treatment.BEFORE_APPS, Treatment.AFTER_APPS):
         raise UsageError(f"cannot restore the secret {name[:80]!r}", why="backups do not copy secrets of this kind")
+    releases.check_secret_level(services.ledger.state, name)
     known = services.ledger.state.secrets.get(name)
     sealed = SealedSecrets(services.ledger, services.keys)
     # Removing the last destination leaves an empty record.

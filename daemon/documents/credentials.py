@@ -21,6 +21,7 @@ class AppSecret(TypedDict):
     app: str  # Name of the app
     name: str  # Name of the environment variable
     updated_at: str  # Time its value last changed (ISO 8601, UTC)
+    pending: bool  # True if that value waits for a successful deploy; the stable release has an older one, or none
 
 
 class Secrets(TypedDict):
@@ -37,6 +38,13 @@ class AppSecretsChanged(TypedDict):
     stored: list[str]  # Names of the given secrets that were stored, or would be in a dry run
     names: list[str]  # Names of all of the app's secrets afterwards
     warnings: list[str]  # Secrets that were skipped or that override the manifest, one sentence each
+
+
+class SecretsDiscarded(TypedDict):
+    """The result of discarding pending values."""
+
+    app: str  # Name of the app
+    discarded: list[str]  # Names of the secrets whose pending values were removed
 
 
 class SecretChanged(TypedDict):

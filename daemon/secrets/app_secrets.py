@@ -1,26 +1,31 @@
 """Secrets that belong to one app, so that two apps can give the same variable different values.
 
 One encrypted ledger record holds all secrets of an app as JSON. A whole `.env` file is therefore stored atomically, and
-counts once against the mesh's limit on secrets.
+counts once against the mesh's limit on secrets. Pending values are in batches of the same format, which
+`scheduler.manifest.app_secrets` describes.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
+from consensus.ledger.records import ReleaseState
 from daemon.api.clock import wall_ms
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudError, MissingError
-from scheduler.manifest.app_secrets import APP_SECRETS
+from scheduler.manifest.app_secrets import APP_SECRETS, batch_name, batch_numbers
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.one_offs import serving_release
 
 BYTES_MAX = 60 * 1024
 """Of one app's record. With the cipher's overhead, it stays below the ledger's limit for one secret."""
 
-ATTEMPTS = 5
+ATTEMPTS = 8
 
 
 class Variable(NamedTuple):
@@ -31,6 +36,11 @@ class Variable(NamedTuple):
 
 
 Variables = dict[str, Variable]
+
+Records = dict[int, Variables]
+"""An app's batches by number, and its main record under `MAIN`."""
+
+MAIN = 0
 
 
 def expand_app_secrets(values: Mapping[str, str]) -> dict[str, str]:
@@ -53,10 +63,8 @@ async def remove_app_secrets(ledger: Ledger, app: str, *, deadline: float) -> No
     """
     try:
         await ledger.read_barrier(deadline=deadline)
-        if APP_SECRETS + app in ledger.state.secrets:
-            await ledger.propose(RemoveSecret(APP_SECRETS + app), deadline=deadline)
-    except MissingError:
-        return  # a concurrent removal deleted them
+        for number in _stored(ledger, app):
+            await _delete(ledger, _record_name(app, number), deadline)
     except FreecloudError as error:
         what = f"{app} was removed, but its secrets may still be stored"
         raise FailedError(what, why=str(error), hint=f"see `freecloud secrets list --app {app}`") from error
@@ -72,15 +80,22 @@ class AppSecrets:
     def apps(self) -> list[str]:
         """List the apps that have a record, whether they are deployed yet or not."""
         names = self._ledger.state.secrets
-        return sorted(name.removeprefix(APP_SECRETS) for name in names if name.startswith(APP_SECRETS))
+        return sorted({name.split(":")[1] for name in names if name.startswith(APP_SECRETS)})
 
     def read(self, app: str) -> Variables:
-        """Return an app's secrets from this node's copy of the ledger."""
-        name = APP_SECRETS + app
-        return _decode(self._sealed.plain(name).decode()) if name in self._ledger.state.secrets else {}
+        """Return the secrets that an app's next release would get, from this node's copy of the ledger."""
+        records = self._records(app)
+        return records[MAIN] | records[max(records)]
+
+    def pending(self, app: str) -> list[str]:
+        """Return the names of the secrets whose newest value the app's stable release does not have."""
+        records = self._records(app)
+        active = records[MAIN] | records.get(self._stable_batch(app), {})
+        newest = records[max(records)]
+        return sorted(name for name in newest if name not in active or active[name].value != newest[name].value)
 
     def preview(self, app: str, values: Mapping[str, str]) -> Variables:
-        """Return the secrets that `update` would leave, without storing them.
+        """Return what `read` would return after `update` or `stage`, without storing anything.
 
         Raises:
             ExhaustedError: They would be too large.
@@ -89,44 +104,157 @@ class AppSecrets:
         _encode(app, variables)
         return variables
 
-    async def update(self, app: str, values: Mapping[str, str], *, deadline: float) -> Variables:
-        """Set these secrets and keep the app's others. Return all of them."""
-        return await self._change(app, lambda known: _merged(known, values), deadline)
+    async def update(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
+        """Set these secrets for every release, in place of any pending values. Keep the app's others."""
+
+        def updated(records: Records) -> Records:
+            return {
+                number: _merged(known, {name: values[name] for name in values if number == MAIN or name in known})
+                for number, known in records.items()
+            }
+
+        await self._change(app, updated, deadline)
+
+    async def stage(self, app: str, values: Mapping[str, str], *, deadline: float) -> None:
+        """Set these secrets for the app's next release only."""
+
+        def staged(records: Records) -> Records:
+            newest, listed = max(records), self._listed_batches(app).values()
+            known = records[MAIN] | records[newest]
+            changed = {name: each for name, each in _merged(known, values).items() if each != known.get(name)}
+            if not changed:
+                return records
+            kept = {number: each for number, each in records.items() if number == MAIN or number in listed}
+            return kept | {max([newest, *listed]) + 1: changed if newest == MAIN else records[newest] | changed}
+
+        await self._change(app, staged, deadline)
+
+    async def promote(self, app: str, *, deadline: float) -> None:
+        """Merge the batch of the app's stable release into the main record, where every release finds its values.
+
+        This must precede a rollback or a deploy, because the next stable release may not list that batch.
+        """
+        await self._ledger.read_barrier(deadline=deadline)
+        if batch_name(app, self._stable_batch(app)) in self._ledger.state.secrets:
+            await self._change(app, lambda records: records, deadline)
 
     async def remove(self, app: str, name: str, *, deadline: float) -> None:
-        """Remove one secret.
+        """Remove one secret, with its pending value.
 
         Raises:
             MissingError: The app has no such secret.
         """
+        await self._ledger.read_barrier(deadline=deadline)
+        if name not in self.read(app):
+            raise MissingError(f"app {app} has no secret {name!r}", hint=f"see `freecloud secrets list --app {app}`")
+        await self._change(app, lambda records: _without(records, [name]), deadline)
 
-        def without(known: Variables) -> Variables:
-            if name not in known:
-                raise MissingError(
-                    f"app {app} has no secret {name!r}", hint=f"see `freecloud secrets list --app {app}`"
+    async def discard(self, app: str, name: str | None, *, deadline: float) -> list[str]:
+        """Remove one pending value, or all of them, and return their names. The stable release's values stay.
+
+        Raises:
+            MissingError: That secret has no pending value.
+            ConflictError: A release is being rolled out with pending values.
+        """
+        await self.promote(app, deadline=deadline)
+        names = [each for each in self.pending(app) if name in (None, each)]
+        if name is not None and not names:
+            hint = f"see `freecloud secrets list --app {app}`"
+            raise MissingError(f"app {app} has no pending value for {name!r}", hint=hint)
+
+        def discarded(records: Records) -> Records:
+            known = self._ledger.state.apps.get(app)
+            if (
+                known
+                and known.state is ReleaseState.ROLLING
+                and self._listed_batches(app).get(known.current) in records
+            ):
+                raise ConflictError(
+                    f"cannot discard the pending secrets of {app}",
+                    why=f"release {known.current} is being rolled out with them",
+                    hint="wait until the deploy ends",
                 )
-            return {key: variable for key, variable in known.items() if key != name}
+            return _without(records, names) | {MAIN: records[MAIN]}
 
-        if not await self._change(app, without, deadline) and app not in self._ledger.state.apps:
-            await self._ledger.propose(RemoveSecret(APP_SECRETS + app), deadline=deadline)  # no release lists it
+        if names:
+            await self._change(app, discarded, deadline)
+        return names
 
-    async def _change(self, app: str, change: Callable[[Variables], Variables], deadline: float) -> Variables:
-        """Rewrite the record with compare-and-set, because another client or a key rotation may rewrite it too."""
-        name = APP_SECRETS + app
+    def _records(self, app: str) -> Records:
+        texts = {number: self._sealed.plain(_record_name(app, number)) for number in _stored(self._ledger, app)}
+        return {MAIN: {}} | {number: _decode(text.decode()) for number, text in texts.items()}
+
+    def _listed_batches(self, app: str) -> dict[int, int]:
+        """Return the batch that each release lists, by release number."""
+        releases = [release for release in self._ledger.state.releases.values() if release.app == app]
+        return {
+            release.number: number
+            for release in releases
+            for number in batch_numbers(app, decode_manifest(release.manifest).secrets)
+        }
+
+    def _stable_batch(self, app: str) -> int:
+        """Return the batch that the app's last stable release lists, or `MAIN`."""
+        state = self._ledger.state
+        release = state.releases.get((app, serving_release(state.apps[app]))) if app in state.apps else None
+        return max(batch_numbers(app, decode_manifest(release.manifest).secrets if release else ()), default=MAIN)
+
+    async def _change(self, app: str, change: Callable[[Records], Records], deadline: float) -> None:
+        """Promote the stable release's batch, then apply a change. Applying the change twice must do no harm."""
         for _ in range(ATTEMPTS):
             await self._ledger.read_barrier(deadline=deadline)
-            record, known = self._ledger.state.secrets.get(name), self.read(app)
-            variables = change(known)
-            if variables == known:
-                return variables
-            entry = PutSecret(self._sealed.seal(name, _encode(app, variables)), record.mark if record else NO_SECRET)
-            try:
-                committed = await self._ledger.propose(entry, deadline=deadline)
-            except ConflictError:
-                continue
-            await self._ledger.wait_index(committed.index, deadline=deadline)
-            return variables
+            records, stable = self._records(app), self._stable_batch(app)
+            if stable != MAIN and stable in records:
+                later = {number: each for number, each in records.items() if number > stable}
+                await self._write(app, records, later | {MAIN: records[MAIN] | records[stable]}, deadline)
+            elif await self._write(app, records, change(records), deadline):
+                return
         raise ConflictError(f"cannot change the secrets of {app}", why="other clients keep changing them")
+
+    async def _write(self, app: str, before: Records, after: Records, deadline: float) -> bool:
+        """Store the difference with compare-and-set. Return False if another client or a key rotation came first.
+
+        The order keeps every step safe. Existing batches change first, so that a promotion cannot bring back a replaced
+        value. A new batch follows the main record, which its release needs. Records are deleted last, oldest first.
+        """
+        ledger = self._ledger
+        marks = {number: ledger.state.secrets[_record_name(app, number)].mark for number in _stored(ledger, app)}
+        for variables in after.values():
+            _encode(app, after[MAIN] | variables)  # a promotion must fit too
+        has_values = any(after.values())
+        for number in dict.fromkeys([*marks, MAIN, *after]):
+            if number in after and (after[number] != before[number] if number in marks else has_values):
+                record = self._sealed.seal(_record_name(app, number), _encode(app, after[number]))
+                try:
+                    committed = await ledger.propose(PutSecret(record, marks.get(number, NO_SECRET)), deadline=deadline)
+                except ConflictError:
+                    return False
+                await ledger.wait_index(committed.index, deadline=deadline)
+        for number in marks:
+            is_needed = (has_values or app in ledger.state.apps) if number == MAIN else after.get(number)
+            if not is_needed:
+                await _delete(ledger, _record_name(app, number), deadline)
+        return True
+
+
+def _record_name(app: str, number: int) -> str:
+    return APP_SECRETS + app if number == MAIN else batch_name(app, number)
+
+
+def _stored(ledger: Ledger, app: str) -> list[int]:
+    """List an app's records: the batches, oldest first, and then the main one."""
+    names = ledger.state.secrets
+    return batch_numbers(app, names) + ([MAIN] if APP_SECRETS + app in names else [])
+
+
+async def _delete(ledger: Ledger, name: str, deadline: float) -> None:
+    with suppress(MissingError):  # another client deleted it
+        committed = await ledger.propose(RemoveSecret(name), deadline=deadline)
+        await ledger.wait_index(committed.index, deadline=deadline)
+
+
+def _without(records: Records, names: Container[str]) -> Records:
+    return {number: {name: each[name] for name in each if name not in names} for number, each in records.items()}
 
 
 def _merged(known: Variables, values: Mapping[str, str]) -> Variables:

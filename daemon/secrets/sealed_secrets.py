@@ -10,6 +10,7 @@ from consensus.ledger.records import SecretRecord
 from daemon.api.clock import wall_ms
 from daemon.secrets.keys import DATA, KeyHolder, open_secret, seal_secret
 from mesh.errors import DamagedError, MissingError
+from scheduler.manifest.app_secrets import EMPTY_BATCH, is_batch
 
 
 class SealedSecrets:
@@ -34,6 +35,8 @@ class SealedSecrets:
             MissingError: It is not set, or this node has no key for it yet.
         """
         record = self._ledger.state.secrets.get(name)
+        if record is None and is_batch(name):
+            return EMPTY_BATCH
         if record is None:
             raise MissingError(f"the secret {name} is not set", hint=f"set it with `freecloud secrets set {name}`")
         return self._plain(record)

@@ -13,6 +13,7 @@ from daemon.untrusted.orders import Orders, PublicApp
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
+from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Manifest, Stop, decode_manifest
 from scheduler.planning.trust import may_run
 
@@ -43,7 +44,7 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
         if not manifest.public:
             private.append(assignment.replica_id)
     secrets = []
-    for name in sorted({name for plan in plans for name in plan.secrets if name in state.secrets}):
+    for name in sorted({name for plan in plans for name in plan.secrets if name in state.secrets or is_batch(name)}):
         with suppress(DamagedError):
             secrets.append((name, decrypt(name)))
     public = _public_apps(state)

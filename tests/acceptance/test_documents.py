@@ -107,6 +107,7 @@ COMMANDS = (
     "secrets set KEY",
     "secrets set OTHER",
     "secrets rm OTHER",
+    "secrets discard --app web",
     "deploy --plan --manifest {manifest}",
     "deploy --manifest {manifest}",
     "deploy --manifest {manifest}",
@@ -514,6 +515,8 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("DELETE", "/v1/domains/web.example.com")
     ask("GET", "/v1/apps")
     ask("GET", "/v1/secrets")
+    ask("POST", "/v1/apps/web/secrets", {"values": {"A": "later"}, "pending": True})
+    ask("DELETE", "/v1/apps/web/pending-secrets")
     ask("DELETE", "/v1/apps/web/secrets/A")
     ask("GET", "/v1/status")
     assert ask("GET", "/v1/apps/web")["placed"]

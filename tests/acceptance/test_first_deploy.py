@@ -100,6 +100,34 @@ def test_an_env_file_becomes_secrets_of_one_app_and_later_deploys_keep_them(node
     assert node.client.get("/v1/secrets")["app_secrets"] == []
 
 
+def test_the_values_of_a_failed_deploy_stay_away_from_the_old_release(node: Daemon, tmp_path: Path) -> None:
+    def deploy(check: str, *flags: str, status: int = 0) -> str:
+        write(tmp_path, {"app.yaml": f"name: modes\ncommand: python app.py\n{QUICK}{check}", "app.py": APP})
+        return run_in(tmp_path, node, "deploy", *flags, status=status).err
+
+    def environment(replica: str) -> tuple[str, str | None]:
+        wait_until(f"{replica} answers", lambda: seen_by(node, "modes")["env"]["FREECLOUD_REPLICA"] == replica)
+        found = seen_by(node, "modes")["env"]
+        return found["MODE"], found.get("TYPO")
+
+    write(tmp_path, {"old.env": "MODE=old", "new.env": "MODE=new\nTYPO=1"})
+    deploy("", "--env-file", "old.env")
+    said = deploy("release_command: test $MODE = old", "--env-file", "new.env", status=1)
+    assert "the new values of MODE, TYPO stay pending" in said
+    assert run_in(tmp_path, node, "secrets", "list", "--app", "modes").out.count("(pending") == 2
+    run_in(tmp_path, node, "apps", "restart", "modes")
+    assert environment("modes-2") == ("old", None)
+    assert run_in(tmp_path, node, "apps", "exec", "modes", "--", "printenv", "MODE").out == "old\n"
+
+    run_in(tmp_path, node, "secrets", "discard", "TYPO", "--app", "modes")
+    assert "the release gets new values for MODE" in deploy("build: test $MODE = new")
+    run_in(tmp_path, node, "secrets", "set", "TYPO=2", "--app", "modes", "--pending")
+    node.client.post("/v1/apps/modes/rollback", {})
+    assert environment("modes-4") == ("new", None)
+    node.client.delete("/v1/apps/modes")
+    assert own_secrets(node, "modes") == []
+
+
 @pytest.mark.parametrize(
     ("files", "status", "message"),
     [

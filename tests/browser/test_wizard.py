@@ -265,10 +265,24 @@ def test_a_further_process_and_a_failed_update_leave_the_main_app_serving(wizard
     choose(page, folder)
     page.get_by_label("Start command").fill("no-such-command")
     check_screen(page, "deploy-update")
-    review(page)
+    click(page, "Continue", "Paste a .env file")
+    page.get_by_label("Variables").fill("WIZARD_MODE=wrong")
+    page.get_by_role("button", name="Import").click()
+    plan(page)
     click(page, "Replace wizard-pair")
     expect(page.get_by_role("alert")).to_contain_text("rolled back to release 1")
+    expect(page.get_by_text("WIZARD_MODE stay pending")).to_be_visible()
+    assert node.run("apps", "restart", "wizard-pair").status == 0
     assert answer_of(node, "wizard-pair")["env"] == {"WIZARD_MODE": "fast"}
+
+    visit(page, "/credentials/secrets")
+    expect(page.get_by_text("Pending deploy")).to_be_visible()
+    check_screen(page, "secrets-pending")
+    click(page, "Discard the pending value of WIZARD_MODE of wizard-pair")
+    page.get_by_role("button", name="Discard value").click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(page.get_by_text("Pending deploy")).to_have_count(0)
+    assert secret_names(node) == {"WIZARD_MODE"}
 
 
 def test_detection_refuses_more_paths_than_a_source_may_have(mesh):

@@ -124,3 +124,23 @@ export function RemoveSecretDialog({ row, onChanged, onClose }: DialogProps & { 
     </ActionDialog>
   );
 }
+
+export function DiscardPendingDialog({ row, onChanged, onClose }: DialogProps & { row: SecretRow }) {
+  const { name, owner = "" } = row;
+  const perform = async () => {
+    const params = { path: { name: owner }, query: { secret: name } };
+    await call(api.DELETE("/v1/apps/{name}/pending-secrets", { params }));
+    onChanged({ title: `The pending value of ${name} was discarded`, apps: [], warnings: [] });
+  };
+  return (
+    <ActionDialog
+      title={`Discard the pending value of ${name}?`}
+      description={`The next deploy of ${owner} will not get it. If the stable release has an earlier value, that one stays.`}
+      command={command("secrets", "discard", name, "--app", owner)}
+      submitLabel="Discard value"
+      destructive
+      perform={perform}
+      onClose={onClose}
+    />
+  );
+}

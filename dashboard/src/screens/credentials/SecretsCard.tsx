@@ -1,4 +1,4 @@
-import { LockKeyhole, Pencil, Plus, RotateCw, Trash2 } from "lucide-react";
+import { LockKeyhole, Pencil, Plus, RotateCw, Trash2, Undo2 } from "lucide-react";
 import { useState } from "react";
 import { Link } from "wouter";
 
@@ -14,10 +14,15 @@ import { Table, TableBody, TableCell, TableHead, TableHeader, TableRow } from "@
 import { command } from "@/lib/command";
 import { useLive } from "@/live/topics";
 import { RestartDialog } from "@/screens/apps/RestartDialog";
-import { RemoveSecretDialog, type SecretChange, SetSecretDialog } from "@/screens/credentials/SecretDialogs";
+import {
+  DiscardPendingDialog,
+  RemoveSecretDialog,
+  type SecretChange,
+  SetSecretDialog,
+} from "@/screens/credentials/SecretDialogs";
 import { type SecretRow, secretRows } from "@/screens/credentials/secrets";
 
-type OpenDialog = { kind: "set"; row?: SecretRow } | { kind: "remove"; row: SecretRow };
+type OpenDialog = { kind: "set"; row?: SecretRow } | { kind: "remove" | "discard"; row: SecretRow };
 
 /** List, set and remove secrets: all of them, or those that one app gets. */
 export function SecretsCard({ app }: { app?: string }) {
@@ -54,6 +59,7 @@ export function SecretsCard({ app }: { app?: string }) {
       </Loadable>
       {dialog?.kind === "set" && <SetSecretDialog app={app} row={dialog.row} onChanged={setChange} onClose={close} />}
       {dialog?.kind === "remove" && <RemoveSecretDialog row={dialog.row} onChanged={setChange} onClose={close} />}
+      {dialog?.kind === "discard" && <DiscardPendingDialog row={dialog.row} onChanged={setChange} onClose={close} />}
     </Card>
   );
 }
@@ -76,7 +82,8 @@ function SecretsTable({ rows, onOpen }: { rows: SecretRow[]; onOpen: (dialog: Op
             <TableRow key={label}>
               <TableCell>
                 <span className="mr-2 font-mono text-[13px] font-medium wrap-anywhere">{row.name}</span>
-                <Badge tone={row.owner ? "neutral" : "accent"}>{row.owner ? "One app" : "Shared"}</Badge>
+                <Badge tone={row.owner ? "neutral" : "accent"}>{row.owner ? "One app" : "Shared"}</Badge>{" "}
+                {row.pending && <Badge tone="warning">Pending deploy</Badge>}
               </TableCell>
               <TableCell>
                 <div className="flex flex-wrap gap-x-3">
@@ -92,6 +99,17 @@ function SecretsTable({ rows, onOpen }: { rows: SecretRow[]; onOpen: (dialog: Op
                 <Time at={row.updatedAt} />
               </TableCell>
               <TableCell className="text-right whitespace-nowrap">
+                {row.pending && (
+                  <ActionButton
+                    scope="deploy"
+                    variant="ghost"
+                    size="sm"
+                    aria-label={`Discard the pending value of ${label}`}
+                    onClick={() => onOpen({ kind: "discard", row })}
+                  >
+                    <Undo2 /> <span className="max-md:hidden">Discard</span>
+                  </ActionButton>
+                )}
                 <ActionButton
                   scope="deploy"
                   variant="ghost"

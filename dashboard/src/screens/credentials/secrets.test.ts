@@ -9,8 +9,8 @@ const SECRETS = {
     { name: "UNUSED", updated_at, apps: [] },
   ],
   app_secrets: [
-    { app: "blog", name: "KEY", updated_at },
-    { app: "shop", name: "DEBUG", updated_at },
+    { app: "blog", name: "KEY", updated_at, pending: false },
+    { app: "shop", name: "DEBUG", updated_at, pending: true },
   ],
 };
 

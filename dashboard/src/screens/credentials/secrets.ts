@@ -8,6 +8,8 @@ export interface SecretRow {
   /** The apps that get it. */
   apps: string[];
   updatedAt: string;
+  /** Whether its newest value waits for a successful deploy. */
+  pending?: boolean;
 }
 
 const SHARED_NAME_MAX = 63;
@@ -17,11 +19,12 @@ const APP_NAME_MAX = 128;
 export function secretRows(secrets: Secrets, app?: string): SecretRow[] {
   const rows: SecretRow[] = [
     ...secrets.secrets.map(({ name, apps, updated_at }) => ({ name, owner: undefined, apps, updatedAt: updated_at })),
-    ...secrets.app_secrets.map(({ name, app, updated_at }) => ({
+    ...secrets.app_secrets.map(({ name, app, updated_at, pending }) => ({
       name,
       owner: app,
       apps: [app],
       updatedAt: updated_at,
+      pending,
     })),
   ];
   return rows

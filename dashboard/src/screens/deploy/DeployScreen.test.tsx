@@ -102,7 +102,7 @@ test("secrets are stored after the confirmation and the upload, and are never in
   await click("Review");
   await find("Plan for shop");
   expect(shownCommand()).toBe(
-    "freecloud secrets set KEY &&\nfreecloud secrets set CERT --app shop &&\nfreecloud deploy --env-file .env",
+    "freecloud secrets set KEY &&\nfreecloud secrets set CERT --app shop --pending &&\nfreecloud deploy --env-file .env",
   );
   expect(changes).toEqual([]);
   await click("Deploy shop");
@@ -144,7 +144,7 @@ test("a detected app with a DATABASE_URL of its own gets no built-in database", 
 });
 
 test("a manifest cannot move an app away from its own database", async () => {
-  stored.app_secrets = [{ app: "shop", name: "DATABASE_URL", updated_at: "" }];
+  stored.app_secrets = [{ app: "shop", name: "DATABASE_URL", updated_at: "", pending: false }];
   await open({ "app.yaml": `${MANIFEST}database: true\n` });
   await click("Continue");
   await find(/would move shop to another database/);
@@ -201,7 +201,7 @@ test("the command names no file whose variables were changed, and warns that it 
   await screen.findByDisplayValue("MODE");
   await click("Remove secret 1", "Review");
   await find(/the command uploads \.env\./);
-  expect(shownCommand()).toBe("freecloud secrets set MODE --app shop &&\nfreecloud deploy");
+  expect(shownCommand()).toBe("freecloud secrets set MODE --app shop --pending &&\nfreecloud deploy");
 });
 
 test("a sign-in without the deploy scope does not inherit the project and its secrets", async () => {

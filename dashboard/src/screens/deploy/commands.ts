@@ -51,7 +51,9 @@ export function commandsOf(project: Project, draft: Draft, review: Review, secre
   ];
   return [
     ...review.secrets.shared.map((name) => command("secrets", "set", name)),
-    ...stored.filter((row) => !row.file).map((row) => command("secrets", "set", row.name, "--app", review.name)),
+    ...stored
+      .filter((row) => !row.file)
+      .map((row) => command("secrets", "set", row.name, "--app", review.name, "--pending")),
     command("deploy", ...flags),
   ];
 }

@@ -53,7 +53,7 @@ export function SecretsStep({ project, checked }: { project: Project; checked: C
         <Card>
           <CardHeader
             title={`Secrets of ${checked.name}`}
-            description="Optional environment variables for this app alone. They are stored encrypted when you deploy, and never shown again."
+            description="Optional environment variables for this app alone. They take effect with this release, are stored encrypted, and are never shown again."
           />
           <CardContent className="flex flex-col gap-3">
             <Names

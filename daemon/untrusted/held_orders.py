@@ -14,6 +14,7 @@ from mesh.errors import MissingError, ProtocolError, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller
+from scheduler.agent.restart_delay import RetryFacts
 from scheduler.runtimes.messages import ReplicaPlan
 
 FIRST_ORDERS_S = 10.0
@@ -100,6 +101,11 @@ class HeldOrders:
 
     def plan_for(self, assignment: Assignment) -> ReplicaPlan:
         return self.plans[assignment.replica_id]
+
+    def retry_facts(self, plan: ReplicaPlan) -> RetryFacts:
+        orders = self.orders or Orders()
+        secrets = tuple(value for name, value in orders.secrets if name in plan.secrets)
+        return RetryFacts(plan.app in orders.failed, hash(secrets))
 
     def apps(self) -> Collection[str]:
         return self._running_apps() | {plan.app for plan in self.plans.values()}

@@ -9,12 +9,13 @@ from dataclasses import replace
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus
 from daemon.domains.ownership import public_names, wildcard_suffixes
-from daemon.untrusted.orders import Orders, PublicApp
+from daemon.untrusted.orders import FAILED_APPS_LEVEL, Orders, PublicApp
 from mesh.errors import DamagedError
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Manifest, Stop, decode_manifest
+from scheduler.planning.eviction import has_only_failed
 from scheduler.planning.trust import may_run
 
 
@@ -54,7 +55,12 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
         autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
     if member is None or member.feature_level < STOP_LEVEL:
         plans = [replace(plan, stop=Stop()) for plan in plans]
-    return Orders(tuple(plans), tuple(secrets), public, tuple(wildcard_suffixes(state)), tuple(private), autoscaled)
+    failed = tuple(sorted({plan.app for plan in plans if has_only_failed(state.apps[plan.app])}))
+    if member is None or member.feature_level < FAILED_APPS_LEVEL:
+        failed = ()
+    return Orders(
+        tuple(plans), tuple(secrets), public, tuple(wildcard_suffixes(state)), tuple(private), autoscaled, failed
+    )
 
 
 def _current_manifest(state: LedgerState, app: str) -> Manifest:

@@ -19,6 +19,7 @@ from scheduler.runtimes.messages import ReplicaPlan
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
 PIECE_BYTES = 64 * 1024
+FAILED_APPS_LEVEL = 22
 
 ORDERS = Codec(Limits(total_bytes_max=ORDERS_BYTES_MAX, items_max=100_000))
 DELIVERY = Codec(Limits(total_bytes_max=PIECE_BYTES + 1024, text_bytes_max=64, bytes_max=PIECE_BYTES, items_max=8))
@@ -34,8 +35,12 @@ class PublicApp:
 
 @ORDERS.message(
     "untrusted.orders",
-    version=3,
-    upgrades={1: lambda fields: [*fields, []], 2: lambda fields: [list(map(add_stop, fields[0])), *fields[1:]]},
+    version=4,
+    upgrades={
+        1: lambda fields: [*fields, []],
+        2: lambda fields: [list(map(add_stop, fields[0])), *fields[1:]],
+        3: lambda fields: [*fields, []],
+    },
     downgrades={2: lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]]},
 )
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,7 @@ class Orders:
     suffixes: tuple[str, ...] = ()  # the mesh's wildcard suffixes
     private_replicas: tuple[str, ...] = ()  # replicas whose own release is not public
     autoscaled: tuple[str, ...] = ()  # the public and ordered apps with `autoscale`, which needs feature level 18
+    failed: tuple[str, ...] = ()  # the ordered apps whose deploys have all failed; needs `FAILED_APPS_LEVEL`
 
 
 @DELIVERY.message("untrusted.orders-version")

@@ -16,8 +16,10 @@ from mesh.errors import MissingError
 from mesh.names import NodeId
 from scheduler.agent.local_plan import assigned_to
 from scheduler.agent.replica_plan import is_exclusive, plan_of
+from scheduler.agent.restart_delay import RetryFacts
 from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.eviction import has_only_failed
 from scheduler.runtimes.messages import ReplicaPlan
 
 
@@ -54,6 +56,9 @@ class AssignmentSource(Protocol):
     def apps(self) -> Collection[str]:
         """Return the apps whose builds are worth keeping."""
 
+    def retry_facts(self, plan: ReplicaPlan) -> RetryFacts:
+        """Return the facts that decide how soon a failed replica starts again."""
+
 
 class LedgerAssignments:
     """The assignments in a trusted node's copy of the ledger."""
@@ -83,6 +88,11 @@ class LedgerAssignments:
 
     def apps(self) -> Collection[str]:
         return self._ledger.state.apps
+
+    def retry_facts(self, plan: ReplicaPlan) -> RetryFacts:
+        state = self._ledger.state
+        is_failed = plan.app in state.apps and has_only_failed(state.apps[plan.app])
+        return RetryFacts(is_failed, hash(tuple(state.secrets.get(name) for name in plan.secrets)))
 
 
 def plan_in(state: LedgerState, assignment: Assignment) -> ReplicaPlan:

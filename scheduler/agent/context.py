@@ -15,6 +15,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 from scheduler.agent import replica_files
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
+from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING
@@ -50,6 +51,7 @@ class Surroundings:
     bundles: Bundles
     builder: Builder
     open_secrets: Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
+    retry_facts: Callable[[ReplicaPlan], RetryFacts]
     entitled: Callable[[], float]  # boottime at which the leader was last heard
     confirm: Callable[[ReplicaPlan], Awaitable[float]]  # by asking now; raises unless it belongs here
     ports_given: Callable[[], Container[int]]  # to the replicas of this node

@@ -30,6 +30,7 @@ from scheduler.agent.context import Surroundings, make_launch, prepare
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import ReplicaFolder
+from scheduler.agent.restart_delay import RestartDelay
 from scheduler.agent.run_monitor import RunMonitor
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S, Stop
@@ -79,6 +80,7 @@ class Replica:
         self._on_change = on_change
         self._folder = ReplicaFolder(around.folders.apps / plan.replica_id)
         self._backoff = Backoff(plan.restart, restarts=record.restarts if record else 0, rng=around.rng)
+        self._delay = RestartDelay(lambda: around.retry_facts(plan))
         self._health = ReplicaHealth.STARTING
         self._detail = "preparing"
         self._port = 0
@@ -376,8 +378,11 @@ class Replica:
             await trio.sleep_forever()
         else:
             self._around.reached["restart_pause"] += 1
-            self._tell(ReplicaHealth.BACKING_OFF, self._starts.waiting(wait_s))
-            await trio.sleep(wait_s)
+            await self._delay.wait(
+                wait_s,
+                lambda seconds: self._tell(ReplicaHealth.BACKING_OFF, self._starts.waiting(seconds)),
+                was_healthy=self._starts.was_healthy,
+            )
 
     async def _end(self) -> None:
         """Stop a retired replica, or whatever run an earlier daemon left of it."""

@@ -123,6 +123,7 @@ class Runner:
             bundles=bundles,
             builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets),
             open_secrets=open_secrets,
+            retry_facts=source.retry_facts,
             entitled=self._entitlement.since,
             confirm=self._confirm,
             ports_given=self._ports_given,

@@ -35,10 +35,12 @@ class StartRecord:
         self._previous = ""
         self._verdict = ""
         self._only_node_faults = True
+        self.was_healthy = False
 
     def healthy(self) -> None:
         """Forget all failures."""
         self._crashes, self._previous, self._verdict = 0, "", ""
+        self.was_healthy = True
 
     def failed(self, cause: Cause, *, at_start: bool) -> None:
         """Record a failed start, or the end of a run."""

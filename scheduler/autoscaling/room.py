@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 from consensus.ledger.records import App, Assignment, ReleaseState
 from scheduler.manifest.manifest import Manifest
+from scheduler.planning.eviction import Evictor
 from scheduler.planning.filters import Wish
 from scheduler.planning.model import ClusterView, Condition, condition_of
 from scheduler.planning.one_offs import is_held
-from scheduler.planning.placement import Placed, place
 from scheduler.planning.rebalancing import landscape_of
 
 
@@ -33,9 +33,10 @@ def replicas_for_rollout(view: ClusterView, app: App, manifest: Manifest, assign
     wish = Wish(app.name, app.current, bundle, manifest, one_off=is_held(view, app, manifest))
     landscape = landscape_of(view)
     landscape.set_staying(app.name, new)
-    if isinstance(place(landscape, wish), Placed):
+    evictor = Evictor(view, landscape)
+    if evictor.can_place(wish):
         return app.replicas
     for each in old:
         landscape.add(each.node, each.app, each.release, sign=-1)
-    can_run = bool(new) or isinstance(place(landscape, wish), Placed)  # if not, it must take nothing away
+    can_run = bool(new) or evictor.can_place(wish)  # if not, it must take nothing away
     return lower if can_run else app.replicas

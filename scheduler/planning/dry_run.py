@@ -17,6 +17,7 @@ from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
+from scheduler.planning.eviction import eviction_reason
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, scale_notice
@@ -84,7 +85,7 @@ def _is_about(entry: Entry, view: ClusterView, app: str) -> bool:
         case Assign(app=name):
             return name == app
         case Unassign(replica_id=replica_id):
-            return view.assignments[replica_id].app == app
+            return view.assignments[replica_id].app == app or entry.reason == eviction_reason(app)
         case SetApp(app=changed):
             return changed.name == app
     placed = run_change(entry)

@@ -7,7 +7,7 @@ person would want to hear of it.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import field
 
 from consensus.ledger.records import Member, MemberStatus, Out
@@ -21,6 +21,8 @@ from scheduler.planning.trust import distrust, takes_orders
 
 UNTRUSTED_REPLICAS_MAX = 100
 """On one untrusted node. It bounds the node's orders and its report."""
+
+HOLDERS_NAMED = 5
 
 
 @dataclass(slots=True)
@@ -41,6 +43,8 @@ class NodeRoom:
     of_app: dict[str, int] = field(default_factory=dict)  # replicas that stay, by app
     apps: Counter[str] = field(default_factory=Counter)  # all replicas, by app
     cpu_of_app: dict[str, float] = field(default_factory=dict)
+    memory_of_app: dict[str, int] = field(default_factory=dict)
+    disk_of_app: dict[str, int] = field(default_factory=dict)
 
     @property
     def record(self) -> NodeRecord:
@@ -56,6 +60,8 @@ class NodeRoom:
         self.replicas += sign
         self.apps[app] += sign
         self.cpu_of_app[app] = self.cpu_of_app.get(app, 0.0) + sign * resources.cpu
+        self.memory_of_app[app] = self.memory_of_app.get(app, 0) + sign * resources.memory_bytes
+        self.disk_of_app[app] = self.disk_of_app.get(app, 0) + sign * resources.disk_bytes
 
 
 def empty_room(view: ClusterView, member: Member) -> NodeRoom:
@@ -175,29 +181,47 @@ def cpu(room: NodeRoom, wish: Wish) -> str | None:
     if has < 1 or not room.member.trusted:
         left += max(0.0, room.cpu_of_app.get(wish.app, 0.0) - room.of_app.get(wish.app, 0) * wanted)
     # Sums of fractions carry an error in the last digits; a thousandth of a core is nobody's app.
-    return (
-        None if wanted <= left + 0.001 else f"has {max(left, 0):.3g} of {has:g} CPUs free, but the app needs {wanted:g}"
-    )
+    if wanted <= left + 0.001:
+        return None
+    holders = _holders(room.cpu_of_app, "{:.3g}".format)
+    return f"has {max(left, 0):.3g} of {has:g} CPUs free, but the app needs {wanted:g}{holders}"
 
 
 def memory(room: NodeRoom, wish: Wish) -> str | None:
-    return _lack("memory", room.record.memory_bytes - room.memory_used_bytes, wish.manifest.resources.memory_bytes)
+    return _lack(
+        "memory",
+        room.record.memory_bytes - room.memory_used_bytes,
+        wish.manifest.resources.memory_bytes,
+        room.memory_of_app,
+    )
 
 
 def disk(room: NodeRoom, wish: Wish) -> str | None:
     """What runs there may have taken its share of the free bytes already: counted twice, which only errs on the
     safe side, because a full disk is every neighbour's failure."""
-    return _lack("disk", room.record.disk_free_bytes - room.disk_used_bytes, wish.manifest.resources.disk_bytes)
+    return _lack(
+        "disk", room.record.disk_free_bytes - room.disk_used_bytes, wish.manifest.resources.disk_bytes, room.disk_of_app
+    )
 
 
 def troubled(room: NodeRoom, wish: Wish) -> str | None:
     return f"recently failed to run release {wish.release}" if room.member.node_id in wish.troubled else None
 
 
-def _lack(what: str, left_bytes: int, wanted_bytes: int) -> str | None:
+def _lack(what: str, left_bytes: int, wanted_bytes: int, held: Mapping[str, int]) -> str | None:
     if wanted_bytes <= left_bytes:
         return None
-    return f"has {show_size(max(left_bytes, 0))} of {what} free, but the app needs {show_size(wanted_bytes)}"
+    holders = _holders(held, show_size)
+    return f"has {show_size(max(left_bytes, 0))} of {what} free, but the app needs {show_size(wanted_bytes)}{holders}"
+
+
+def _holders(held: Mapping[str, float], show: Callable[[float], str]) -> str:
+    """Name the apps that reserve a resource on a node, the largest first."""
+    apps = sorted((app for app in held if round(held[app], 6) > 0), key=lambda app: (-held[app], app))
+    named = [f"{app} holds {show(held[app])}" for app in apps[:HOLDERS_NAMED]]
+    if len(apps) > HOLDERS_NAMED:
+        named.append(f"and {len(apps) - HOLDERS_NAMED} more")
+    return f" ({', '.join(named)})" if named else ""
 
 
 FILTERS: tuple[Filter, ...] = (

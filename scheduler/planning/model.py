@@ -63,6 +63,15 @@ class Trouble:
     at: float
     replica_id: str
     said: str
+    index: int  # of the replica's assignment
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """An app whose deploys have all failed lost a replica, and gets no new one for a while."""
+
+    until: float
+    request: tuple[int, int, int]  # the release, the number of replicas and the last restart; a change ends the pause
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +97,7 @@ class Sightings:
     assignments: Mapping[str, Assignment] = field(default_factory=dict)  # at the last look
     run_nodes_gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
     first_failures: Mapping[str, FirstFailure] = field(default_factory=dict)  # by app, during its rollout
+    pauses: Mapping[str, Pause] = field(default_factory=dict)  # by app
 
 
 LONG_SEEN = Sightings(led_since=-inf)

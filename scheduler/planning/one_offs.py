@@ -17,9 +17,10 @@ from consensus.ledger.records import App, ReleaseState
 from mesh.names import NodeId
 from scheduler.manifest.manifest import CronJob, Manifest, Spread
 from scheduler.manifest.schedule import next_slot, previous_slot
+from scheduler.planning.eviction import Evictor
 from scheduler.planning.filters import Wish, constraints, refusal, removed
 from scheduler.planning.model import ClusterView, Gone, Plan, Reason, Sightings
-from scheduler.planning.placement import Landscape, Placed, Unplaced, place
+from scheduler.planning.placement import Landscape, Placed, Unplaced
 from scheduler.planning.rollout import deadline, early_failure, failed
 
 LOST_AFTER_S = 75.0
@@ -111,9 +112,10 @@ def _describe_missed(schedule: str, after_ms: int, last_ms: int) -> str:
 class RunPlanner:
     """Collects the entries about runs for one call of `reconcile`."""
 
-    def __init__(self, view: ClusterView, landscape: Landscape, manifests: Manifests) -> None:
+    def __init__(self, view: ClusterView, landscape: Landscape, evictor: Evictor, manifests: Manifests) -> None:
         self._view = view
         self._landscape = landscape
+        self._evictor = evictor
         self._manifests = manifests
         self._entries: list[Entry] = []
         self._reasons: list[Reason] = []
@@ -229,7 +231,7 @@ class RunPlanner:
         used = {each.node for each in self._view.assignments.values() if each.app == app.name}
         used |= {run.node for run in self._view.runs_of(app.name).runs if run.state is RunState.SUCCEEDED}
         wish = replace(self._wish(app, release), troubled=frozenset([avoid] if avoid else []))
-        answer = place(self._landscape, wish, prefer=used)
+        answer = self._evictor.place(wish, prefer=used)
         if isinstance(answer, Placed):
             self._landscape.add(answer.node, app.name, release)
         return answer

@@ -19,6 +19,7 @@ from consensus.ledger.records import App, Assignment, ReleaseState
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, Wish, refusal
 from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
@@ -31,7 +32,7 @@ from scheduler.planning.model import (
     is_of_another_memory,
 )
 from scheduler.planning.one_offs import RunPlanner, is_held
-from scheduler.planning.placement import Landscape, Placed, place
+from scheduler.planning.placement import Landscape, Placed
 from scheduler.planning.rollout import (
     Removal,
     Step,
@@ -57,6 +58,8 @@ def reconcile(view: ClusterView) -> Plan:
     draft = _Draft(view)
     manifests = _manifests(view, draft)
     draft.landscape = Landscape(view, {key: manifest.resources for key, manifest in manifests.items()})
+    evictor = draft.evictor = Evictor(view, draft.landscape)
+    evictor.evict_leftovers()
     by_app: dict[str, list[Assignment]] = {}
     for _, assignment in sorted(view.assignments.items()):
         by_app.setdefault(assignment.app, []).append(assignment)
@@ -64,14 +67,16 @@ def reconcile(view: ClusterView) -> Plan:
         if name not in view.apps:
             for assignment in assignments:
                 draft.unassign(assignment, "the app was removed")
-    runs = RunPlanner(view, draft.landscape, manifests).plan()
+    runs = RunPlanner(view, draft.landscape, evictor, manifests).plan()
     draft.entries += runs.entries
     draft.reasons += runs.reasons
     draft.look_again_in(runs.next_check_s)
-    for name, app in sorted(view.apps.items()):
+    for name, app in sorted(view.apps.items(), key=lambda item: (evictor.is_failed(item[0]), item[0])):
         manifest, assignments = manifests.get((name, app.current)), by_app.get(name, [])
         if manifest is None or len(draft.entries) >= ENTRIES_MAX:
             continue
+        if evictor.evicted and any(each in evictor.evicted for each in assignments):
+            continue  # the next plan sees the app without them
         if not is_held(view, app, manifest):
             _AppPlan(draft, app, manifest, assignments).make()
             continue
@@ -79,6 +84,7 @@ def reconcile(view: ClusterView) -> Plan:
         before = max((assignment.release for assignment in assignments), default=app.previous_stable)
         if before != app.current and (name, before) in manifests:
             _AppPlan(draft, replace(app, current=before), manifests[name, before], assignments).move_replicas()
+    draft.prepend_evictions()
     if len(draft.entries) >= ENTRIES_MAX:
         draft.look_again_in(0)
     return Plan(tuple(draft.entries[:ENTRIES_MAX]), tuple(draft.reasons), draft.next_check_s)
@@ -90,6 +96,7 @@ class _Draft:
 
     view: ClusterView
     landscape: Landscape = field(init=False)
+    evictor: Evictor = field(init=False)
     entries: list[Entry] = field(default_factory=list)
     reasons: list[Reason] = field(default_factory=list)
     next_check_s: float = inf
@@ -98,6 +105,13 @@ class _Draft:
         self.entries.append(Unassign(assignment.replica_id, assignment.index, reason))
         where = self.view.name_of(assignment.node)
         self.reasons.append(Reason(assignment.app, f"stop {assignment.replica_id} on {where}: {reason}"))
+
+    def prepend_evictions(self) -> None:
+        """Put the evictions before the placements that need their room."""
+        later, self.entries = self.entries, []
+        for assignment, reason in self.evictor.evicted.items():
+            self.unassign(assignment, reason)
+        self.entries += later
 
     def note(self, app: str, text: str) -> None:
         self.reasons.append(Reason(app, text))
@@ -148,10 +162,24 @@ class _AppPlan:
             step = self._during_move(step, move)
         removed = self._remove(step)
         waits = self._exclusive_waits()
-        if not waits:
+        if not self._is_paused() and not waits:
             self._place_missing(step, removed)
         if not waits:
             self._give_up_gone(step)
+
+    def _is_paused(self) -> bool:
+        """Return whether a failed app must wait for new replicas, and explain how it is retried."""
+        name = self._app.name
+        if not self._draft.evictor.is_failed(name) or not wanted(self._app, self._manifest):
+            return False
+        self._draft.note(
+            name,
+            f"{name} has never run, so it is retried every {RETRY_S / 60:g} minutes and yields its room to other apps; "
+            f"`freecloud apps restart {name}` retries now",
+        )
+        if (pause := self._view.seen.pauses.get(name)) is not None:
+            self._draft.look_again_in(pause.until - self._view.now)
+        return pause is not None
 
     def _during_move(self, step: Step, move: Move) -> Step:
         """Keep the additional replica of a move for the rebalancer, unless another replica has stopped serving."""
@@ -181,7 +209,7 @@ class _AppPlan:
         wish = replace(self._wish, troubled=self._wish.troubled | {first.assignment.node})
         live = [each for each in current if not self._view.is_gone(each.node)]
         is_moving = len(live) > wanted(self._app, self._manifest)  # its replacement may have taken the last room
-        if not is_moving and not isinstance(place(self._landscape, wish), Placed):
+        if not is_moving and not self._draft.evictor.can_place(wish):
             return None
         self._wish = wish
         is_alone = all(each.node == first.assignment.node for each in live)
@@ -241,7 +269,7 @@ class _AppPlan:
             room.of_app[assignment.app] = room.of_app.get(assignment.app, 0) + sign
 
     def _room_for_successor(self, removal: Removal) -> NodeId | None:
-        answer = place(self._landscape, self._wish)
+        answer = self._draft.evictor.place(self._wish)
         if isinstance(answer, Placed):
             return answer.node
         self._why_not = str(answer)
@@ -276,7 +304,7 @@ class _AppPlan:
         for _ in range(min(step.missing, step.budget + removed)):
             if len(self._draft.entries) >= ENTRIES_MAX:
                 return
-            answer = place(self._landscape, self._wish)
+            answer = self._draft.evictor.place(self._wish)
             if not isinstance(answer, Placed):
                 self._why_not = str(answer)
                 self._draft.note(

@@ -13,12 +13,14 @@ from consensus.ledger.ledger_sleep import Phase
 from consensus.ledger.records import Assignment, ReleaseState
 from gossip.members import MemberState
 from mesh.names import NodeId
+from scheduler.planning.eviction import RETRY_S, has_only_failed
 from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
     Condition,
     FirstFailure,
     Gone,
+    Pause,
     Progress,
     Sightings,
     Trouble,
@@ -45,6 +47,7 @@ def observe(before: Sightings, view: ClusterView) -> Sightings:
         trouble=_trouble(before, view),
         assignments=dict(view.assignments),
         first_failures=_first_failures(before, view),
+        pauses=_pauses(before, view),
     )
 
 
@@ -131,10 +134,34 @@ def _trouble(before: Sightings, view: ClusterView) -> Mapping[tuple[str, int, No
     found = {key: trouble for key, trouble in before.trouble.items() if trouble.at > view.now - TROUBLE_S}
     for assignment in view.assignments.values():
         if _is_in_trouble(view, assignment):
-            trouble = Trouble(view.now, assignment.replica_id, view.said_of(assignment))
+            trouble = Trouble(view.now, assignment.replica_id, view.said_of(assignment), assignment.index)
             found.setdefault((assignment.app, assignment.release, assignment.node), trouble)
     # An app that was removed leaves its numbers to the next one of its name.
-    return {key: trouble for key, trouble in found.items() if key[:2] in view.releases}
+    return {
+        key: trouble
+        for key, trouble in found.items()
+        if key[:2] in view.releases and not _is_retried(view, key[0], trouble)
+    }
+
+
+def _is_retried(view: ClusterView, app: str, trouble: Trouble) -> bool:
+    """Return whether the user has restarted a failed app since this trouble. It may then use the same node again."""
+    return has_only_failed(view.apps[app]) and trouble.index < view.runs_of(app).restart_index
+
+
+def _pauses(before: Sightings, view: ClusterView) -> Mapping[str, Pause]:
+    """Keep an evicted app from taking room, and building again, each time that some is free for a moment."""
+    failed = (app for app in view.apps.values() if has_only_failed(app))
+    requests = {app.name: (app.current, app.replicas, view.runs_of(app.name).restart_index) for app in failed}
+    found = {
+        app: each for app, each in before.pauses.items() if each.until > view.now and each.request == requests.get(app)
+    }
+    for old in before.assignments.values():
+        if old.app in requests and old.replica_id not in view.assignments and not view.is_gone(old.node):
+            release, _, restart_index = requests[old.app]
+            if old.release == release and old.index > restart_index:
+                found[old.app] = Pause(view.now + RETRY_S, requests[old.app])
+    return found
 
 
 def _is_in_trouble(view: ClusterView, assignment: Assignment) -> bool:

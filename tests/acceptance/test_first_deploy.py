@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -306,12 +307,14 @@ def test_a_worker_shares_a_built_in_database_of_its_own_project_only(node: Daemo
     node.client.delete("/v1/apps/jobs")
 
 
-def test_the_output_of_a_failed_build_is_printed_once(node: Daemon, tmp_path: Path) -> None:
+def test_a_failed_build_is_printed_once_and_retried_rarely(node: Daemon, tmp_path: Path) -> None:
     write(tmp_path, {"app.yaml": "name: broken\ncommand: x\nbuild: sh build.sh"})
     write(tmp_path, {"build.sh": "echo step one; echo step two; echo no compiler; exit 3"})
     said = run_in(tmp_path, node, "deploy", status=1).err
     assert (said.count("step one"), said.count("step two")) == (1, 1)
     assert "freecloud: broken: release 1 failed: " in said
+    shown = partial(node.client.get, "/v1/apps/broken")
+    wait_until("the next build is minutes away", lambda: re.search(r"in \d{3} s$", shown()["placed"][0]["detail"]))
     node.client.delete("/v1/apps/broken")
 
 

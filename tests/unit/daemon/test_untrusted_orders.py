@@ -9,6 +9,7 @@ from unittest.mock import MagicMock
 import msgpack
 import pytest
 
+from consensus.ledger.records import ReleaseState
 from daemon.untrusted.held_orders import HeldOrders
 from daemon.untrusted.order_contents import orders_for
 from daemon.untrusted.orders import ORDERS, Orders, OrdersVersion, PublicApp
@@ -145,3 +146,14 @@ async def test_an_untrusted_node_fetches_only_its_own_sources_and_few_at_once():
     assert (await anext(fetches[-1])).content == b"open-source"
     for fetch in fetches:
         await fetch.aclose()
+
+
+@pytest.mark.parametrize("level", [21, 22])
+def test_a_node_that_can_read_it_learns_that_an_app_has_only_failed(level):
+    state, node = three_members(), held()
+    state._facts.members[HOSTED] = replace(state.members[HOSTED], feature_level=level)
+    assign(state, OPEN, HOSTED)
+    state._facts.apps["open"] = replace(state.apps["open"], state=ReleaseState.FAILED)
+    encoded = ORDERS.encode_oldest(orders_for(state, HOSTED, decrypt))
+    node.accept(OrdersVersion(1, 1), ORDERS.decode(encoded, Orders))
+    assert node.retry_facts(node.plans["open-1"]).has_only_failed == (msgpack.unpackb(encoded)[1] > 2) == (level == 22)

@@ -206,14 +206,13 @@ def test_a_release_that_never_becomes_healthy_is_rolled_back_and_took_nothing_aw
     assert {assignment.replica_id for assignment in cluster.of("web")} == before
 
 
-def test_a_rollout_over_a_release_that_never_worked_frees_its_places_one_by_one() -> None:
+def test_a_rollout_over_a_release_that_never_worked_frees_its_places_at_once() -> None:
     cluster = cluster_of(4)
     cluster.broken.add(("web", cluster.deploy(WEB)))
     cluster.act()
     cluster.become_healthy()
     cluster.deploy(WEB)
-    plan = cluster.act()
-    assert (len(assigns(plan)), len(unassigns(plan))) == (1, 0)
+    assert len(unassigns(cluster.act())) == 3
     cluster.settle()
     assert {assignment.release for assignment in cluster.healthy("web")} == {2}
 

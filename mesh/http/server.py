@@ -155,9 +155,13 @@ class HttpServer:
             if (exchange := connection.exchange) is not None and (exchange.upgraded or is_endless(exchange.request)):
                 connection.detach()
         with trio.move_on_at(deadline):
-            while self._admission.open:
+            await self._wait_empty()
+
+    async def _wait_empty(self) -> None:
+        while self._admission.open:
+            if self._empty.is_set():
                 self._empty = trio.Event()
-                await self._empty.wait()
+            await self._empty.wait()
 
     def statistics(self) -> HttpStatistics:
         counts = self._counts
@@ -225,6 +229,7 @@ class HttpServer:
             await accept_all(list(contexts), admit, shedder)
         for listener in contexts:  # a refused client can try another node, but a queued one would wait and be reset
             listener.socket.close()
+        await self._wait_empty()  # tunnels are served outside the nursery, but need the reactor too
 
     async def _admit(self, stream: trio.SocketStream, tls: Tls | None) -> None:
         try:

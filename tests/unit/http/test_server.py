@@ -14,8 +14,9 @@ import trio
 
 from mesh.http.exchange import Exchange, Handler
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
-from mesh.http.messages import HttpRefused, PeerGone
+from mesh.http.messages import Endpoints, HttpRefused, PeerGone, Via
 from mesh.http.server import HttpServer
+from mesh.rpc.tunnel import local_tunnel
 from mesh.security.identity import create_identity
 from tests.unit.http.served import END, wire_to
 
@@ -309,6 +310,27 @@ async def test_draining_ends_idle_connections_at_once_and_lets_work_finish() -> 
         assert received.endswith(b"hello") and b"\r\nconnection: close\r\n" in received
     with pytest.raises(OSError):
         await trio.open_tcp_stream(*address)
+
+
+async def test_a_draining_server_keeps_its_reactor_for_a_request_that_came_over_a_link() -> None:
+    released = trio.Event()
+
+    async def held(exchange: Exchange) -> None:
+        await released.wait()
+        await exchange.respond(200, [], b"done")
+
+    server, (ours, theirs) = HttpServer(held), local_tunnel()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(server.run, await trio.open_tcp_listeners(0, host="127.0.0.1"))
+        nursery.start_soon(server.serve_tunnel, theirs, Endpoints("http", ("192.0.2.1", 0), via=Via.GATEWAY))
+        await ours.send_all(GET)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.start_soon(server.drain, float("inf"))
+        await trio.testing.wait_all_tasks_blocked()
+        assert server.reactor is not None, "the ingress reads its replicas' responses through it"
+        released.set()
+        assert (await ours.receive_some()).endswith(b"done")
+        await ours.aclose()
 
 
 async def test_finishing_does_not_wait_for_an_endless_response_and_closes_the_port() -> None:

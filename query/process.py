@@ -203,8 +203,6 @@ if __name__ == "__main__":
     from query.session.sessions import Sessions
 
     def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSession:
-        sessions = Sessions(access, worker, limits=limits)
-        sessions.turns.watch()
-        return sessions.begin_or_relay
+        return Sessions(access, worker, limits=limits).begin_or_relay
 
     sys.exit(main(sys.argv[1:], sessions_of))

@@ -13,6 +13,7 @@ from query.bind.blanks import PADDED, evened, with_blanks
 from query.bind.context import Context
 from query.bind.folding import folded
 from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
+from query.context import interrupts
 from query.errors import SqlError
 from query.resolution.casts import Cast, Method, cast_refusal, common_type, find_cast, find_length_cast
 from query.resolution.casts import Context as Occasion
@@ -80,6 +81,7 @@ class Coercions:
 
     def wanted(self, value: Bound, target: int, at: int) -> Bound:
         """The same as an operand; what does not fit was found out before."""
+        interrupts.check()
         with located(at):
             found = self.cast(value, target)
         if found is None:

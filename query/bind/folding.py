@@ -9,7 +9,7 @@ from typing import Any
 from query.bind.blanks import misses_blanks, padded
 from query.bind.context import Context
 from query.bound.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Logic, Relabel, Reread
-from query.context.cpu_budget import NotBrief, call_briefly
+from query.context.interrupts import NotBrief, call_briefly
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Inline, Scalar

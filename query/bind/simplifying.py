@@ -37,6 +37,7 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import common_uses, relations_of, rewritten, within
 from query.bound.plain_queries import plain_targets
+from query.context import interrupts
 from query.errors import SqlError
 from query.types import BOOL
 
@@ -71,6 +72,7 @@ class _Simplifier:
 
     def part(self, value: Any) -> Any:
         """Any part of a query; the very same object if nothing is simpler."""
+        interrupts.check()
         kind: type = type(value)
         if kind is tuple:
             parts = tuple(map(self.part, value))

@@ -40,6 +40,7 @@ from query.bound.bound import (
     Windowed,
     Zipped,
 )
+from query.context import interrupts
 from query.errors import too_deep
 
 T = TypeVar("T")
@@ -52,6 +53,7 @@ _ENTERED = Bound | BoundQuery | BoundSelect
 
 def parts_of(value: Bound) -> Iterator[Bound]:
     """The expressions that this one is made of, one level down; queries in it are not entered."""
+    interrupts.check()
     match value:
         case Apply() | Aggregated():
             yield from value.arguments
@@ -116,6 +118,7 @@ def rewritten(value: Any, change: Callable[[Any], Any]) -> Any:
         return tuple(rewritten(part, change) for part in value)
     if not is_dataclass(value) or isinstance(value, type):
         return value
+    interrupts.check()
     if (found := change(value)) is not None:
         return found
     known = {field.name: getattr(value, field.name) for field in fields(value)}
@@ -125,6 +128,7 @@ def rewritten(value: Any, change: Callable[[Any], Any]) -> Any:
 
 def within(value: object, kind: type[T]) -> list[T]:
     """All parts of this class, also those of queries in it."""
+    interrupts.check()
     found: list[T] = []
     waiting = [value]
     while waiting:

@@ -242,8 +242,7 @@ class Catalog:
         return self._all_parts().referring[table] > 0
 
     def _all_parts(self) -> Parts:
-        """Made when somebody asks: most statements don't. Kept only when it is whole: a statement is ended wherever it
-        is when its turn is over, and other threads ask meanwhile."""
+        """Build the parts on first use. They are stored only when complete, because other threads read them."""
         if self._parts is None:
             parts = Parts()
             for _, found in self.objects.values():

@@ -137,7 +137,7 @@ UNITS: dict[str, dict[str, float]] = {
 TRUE = ("on", "true", "yes", "1")
 FALSE = ("off", "false", "no", "0")
 
-_NUMBER = re.compile(r"\s*([-+]?(?:0x[0-9a-fA-F]+|(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?))\s*([A-Za-z]*)\s*")
+_NUMBER = re.compile(r"\s*([-+]?(?:0x[0-9a-fA-F]+|(?:\d++\.?\d*|\.\d+)(?:[eE][-+]?\d+)?))\s*([A-Za-z]*)\s*")
 
 
 @lru_cache

@@ -30,6 +30,7 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import all_parts
 from query.bound.volatile import VOLATILE, is_volatile
+from query.context import interrupts
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
@@ -374,7 +375,7 @@ def _with(text: str, arguments: list[str], distinct: str, order: str) -> str:
 
 def _items(array: Value) -> list[tuple[Value, ...]]:
     assert isinstance(array, bytes), "the stored form of arrays"
-    return [(element,) for element in msgpack.unpackb(array)[1]]
+    return [(element,) for element in interrupts.checked(msgpack.unpackb(array)[1])]
 
 
 def _items_or_null(array: Value) -> list[tuple[Value, ...]]:

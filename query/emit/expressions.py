@@ -39,6 +39,7 @@ from query.bound.routine_calls import CALLS
 from query.bound.volatile import VOLATILE, is_volatile, once
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, ShardedTable, Table
+from query.context import interrupts
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
 from query.emit.failing import is_harmless, may_be_repeated, may_fail
@@ -97,6 +98,7 @@ class Expressions:
 
     def text(self, value: Bound) -> str:
         """The value in its stored form."""
+        interrupts.check()
         match value:
             case Constant():
                 return literal(value.value)

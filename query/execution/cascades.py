@@ -18,6 +18,7 @@ from query.bind.context import Context
 from query.bound.bound_changes import BoundChange
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Role, ShardedTable, Table
+from query.context import interrupts
 from query.context.settings import Settings
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.errors import unsupported
@@ -100,6 +101,7 @@ class Cascades:
         """
         waiting = deque(first)
         while waiting:
+            interrupts.check()
             following: dict[int, Wave] = {}
             if waiting[0].table.foreign_keys:
                 known = self.before.setdefault(waiting[0].table.oid, {})
@@ -122,7 +124,7 @@ class Cascades:
         is_disabled = bool(references) and self._rules.are_disabled(wave.table)
         for referred in references:
             self._prefetch(wave, referred)
-        for number, old in wave.before.items():
+        for number, old in interrupts.checked(wave.before.items()):
             values = wave.rows[number].values
             for referred in references:
                 key = referred.key
@@ -165,7 +167,7 @@ class Cascades:
             wave.before.setdefault(number, old)
         self._write(table, rows, None)
         all_rows += rows
-        for row in rows:
+        for row in interrupts.checked(rows):
             latest[row.number] = wave.rows[row.number] = row
 
     def _updated(self, written: WrittenChange, left: Left, number: int, stamp: int) -> list[ChangedRow]:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Table
+from query.context import interrupts
 from query.execution.pieces import ChangedRows, StreamedRows
 from query.types import Value
 
@@ -56,7 +57,7 @@ class Unseen:
             return self.writes[0][1]
         found: dict[int, ChangedRow] = {}
         for _, rows in self.writes:
-            for row in rows:
+            for row in interrupts.checked(rows):
                 found.pop(row.number, None)
                 found[row.number] = row
         return found.values()
@@ -104,7 +105,7 @@ def for_the_store(
     inserted: list[Sequence[Value]] = []
     updated: list[ChangedRow] = []
     deleted: list[Sequence[Value]] = []
-    for row in rows:
+    for row in interrupts.checked(rows):
         if row.number < 0:
             if row.values is not None:
                 inserted.append(row.values)

@@ -10,6 +10,7 @@ from functools import partial
 
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Table
+from query.context import interrupts
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -88,7 +89,7 @@ class Changing:
             found = self._settled(written, table, inputs, list(found), touched, left_alone)
         elif written.is_joined:
             found = found_once(found)
-        for row in found:
+        for row in interrupts.checked(found):
             number, stamp, *rest = row
             values = tuple(rest[:width])
             if written.kind != "delete":
@@ -196,7 +197,7 @@ def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> 
 def found_once(found: Iterator[Row]) -> Iterator[Row]:
     """A row that was found several times is changed once, by the first find."""
     seen = set()
-    for row in found:
+    for row in interrupts.checked(found):
         if row[0] not in seen:
             seen.add(row[0])
             yield row

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import apsw
 import msgpack
@@ -15,6 +15,7 @@ import msgpack
 from query.bound.routine_calls import DEFERRED_CALL, IN_SQLITE
 from query.bound.volatile import VOLATILE
 from query.catalog.definitions import Column
+from query.context import interrupts
 from query.context.settings import Moment
 from query.emit.functions import Functions, InnerQuery, Needed, Together, sql_name
 from query.emit.queries import Written
@@ -56,8 +57,6 @@ class Connection:
         self._make_moment: Callable[[], Moment] = Moment
         self.show: Callable[[str], None] = lambda text: None
         """Is told of each statement on rows before it is executed: it is to see what its transaction has changed."""
-        self.has_to_stop: Callable[[], bool] = lambda: False
-        """Whether the statement is over before its end."""
         self.make_host: Callable[[], SessionHost] | None = None
         self.routines: SessionHost | None = None
         """The session's host of user-defined code, once it has run any."""
@@ -69,7 +68,7 @@ class Connection:
     def serve(self, access: Access, overlay: Overlay, runner: Runner) -> None:
         """Become a session's connection. On any other, a sharded table shows only its buffer."""
         self._session = access, overlay, runner
-        self.show, self.has_to_stop = overlay.see, runner.has_to_stop
+        self.show = overlay.see
 
     def host(self) -> SessionHost:
         """Return the session's host of user-defined code."""
@@ -135,6 +134,7 @@ class Connection:
 
     def execute(self, text: str, inputs: Sequence[Value] = ()) -> apsw.Cursor:
         """Have SQLite execute a statement on rows."""
+        interrupts.check()
         if IN_SQLITE in text and not self.is_calling:
             self._show_all()
         self.show(text)
@@ -203,8 +203,9 @@ class Connection:
         if needed.framed:
             self.sqlite.create_window_function(needed.name, lambda: _Framed(make, strict=does.strict))
         else:
-            grouped = lambda: _Grouped(make(), does, self.has_to_stop, distinct=needed.distinct)  # noqa: E731
-            self.sqlite.create_aggregate_function(needed.name, grouped)
+            # apsw tells SQLite when a window function raises. After a plain aggregate has raised, SQLite goes on, and
+            # the next callback may lose the exception.
+            self.sqlite.create_window_function(needed.name, lambda: _Grouped(make(), does, distinct=needed.distinct))
 
     def _called(self, does: Scalar | Rows, types: tuple[int, ...], defined: Defined = ()) -> Callable[..., Any]:
         """The function with what it is told besides its arguments."""
@@ -222,13 +223,8 @@ class Connection:
             )
         if does.momentary:
             momentary = call
-            if does.strict:
-                return lambda *arguments: None if None in arguments else momentary(self.moment, *arguments)
-            return lambda *arguments: momentary(self.moment, *arguments)
-        if does.strict:
-            strict = call
-            return lambda *arguments: None if None in arguments else strict(*arguments)
-        return call
+            call = lambda *arguments: momentary(self.moment, *arguments)  # noqa: E731
+        return _with_safe_point(call, is_strict=does.strict)
 
     def _row_function(self, needed: Needed) -> RowFunction:
         call, width = self._rows_of(needed)
@@ -272,6 +268,19 @@ class Connection:
         self.sqlite.close()
 
 
+def _with_safe_point(function: Callable[..., Any], *, is_strict: bool) -> Callable[..., Any]:
+    """Add a safe point after each call: SQLite counts a call as one instruction, however long it takes."""
+
+    def call(*arguments: Value) -> Any:
+        if is_strict and None in arguments:
+            return None
+        result = function(*arguments)
+        interrupts.check()
+        return result
+
+    return call
+
+
 def _pack(*arguments: Value) -> bytes:
     packed: bytes = msgpack.packb(arguments)
     return packed
@@ -306,13 +315,14 @@ def _group(needed: Needed, moment: Callable[[], Moment]) -> Callable[[], Accumul
 class _Grouped:
     """An aggregate as SQLite wants it: rows that do not count are passed over."""
 
-    def __init__(self, group: Accumulator, does: Aggregate, has_to_stop: Callable[[], bool], *, distinct: bool) -> None:
-        self._group, self._strict, self._has_to_stop = group, does.strict, has_to_stop
+    def __init__(self, group: Accumulator, does: Aggregate, *, distinct: bool) -> None:
+        self._group, self._strict = group, does.strict
         self._seen: set[Value] | None = set() if distinct else None
         self._error: SqlError | None = None
 
     def step(self, *arguments: Value) -> None:
         """Take a row. What is wrong with it is told at the end: SQLite asks for that in any case."""
+        interrupts.check()
         if self._error is None:
             try:
                 self._take(*arguments)
@@ -332,9 +342,13 @@ class _Grouped:
     def final(self) -> Value:
         if self._error is not None:
             raise self._error
-        if self._has_to_stop():  # SQLite asks for it even then, and an array of a million elements takes a while
-            raise apsw.InterruptError("nobody waits for it")
+        interrupts.check()  # SQLite also calls this to discard a group, whose result may take long
         return self._group.final()
+
+    def inverse(self, *arguments: Value) -> NoReturn:
+        raise AssertionError("an aggregate over a window is a `_Framed`")
+
+    value = inverse
 
 
 class _Framed:
@@ -346,6 +360,7 @@ class _Framed:
         self._group: Accumulator | None = make()
 
     def step(self, *arguments: Value) -> None:
+        interrupts.check()
         counts = not (self._strict and None in arguments)
         self._rows.append(arguments if counts else None)
         if counts and self._group is not None:
@@ -356,9 +371,10 @@ class _Framed:
         self._group = None
 
     def value(self) -> Value:
+        interrupts.check()
         if self._group is None:
             self._group = self._make()
-            for row in self._rows:
+            for row in interrupts.checked(self._rows):
                 if row is not None:
                     self._group.step(*row)
         return self._group.final()

@@ -17,6 +17,7 @@ import msgpack
 from mesh.dataclass import dataclass
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable, Table
+from query.context import interrupts
 from query.errors import SqlError
 from query.execution.connection import Connection, Row
 from query.execution.holders import Holder
@@ -271,7 +272,7 @@ class LockedRows:
         Raises:
             SqlError: 40001.
         """
-        for table, row, stamp in found if self._stamps else ():
+        for table, row, stamp in interrupts.checked(found if self._stamps else ()):
             if (
                 self._stamps.get(table, {}).get(row, stamp) != stamp
                 and self.shared.get((table, row), (STAMP,))[0] == STAMP

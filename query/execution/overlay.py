@@ -15,7 +15,7 @@ that a COPY has made large move to disk (`execution.overlay_spill`).
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
 from operator import attrgetter
@@ -56,12 +56,11 @@ class Overlay:
 
     Args:
         connection: Whose temporary tables they are.
-        has_to_stop: See `WholeWrites`.
     """
 
-    def __init__(self, connection: apsw.Connection, has_to_stop: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, connection: apsw.Connection) -> None:
         self._sqlite = connection
-        self._writes = WholeWrites(connection, has_to_stop)
+        self._writes = WholeWrites(connection)
         self._tables = OverlayTables(connection, self._writes)
         self._unseen: dict[int, Unseen] = {}
         self._touched: dict[int, frozenset[int] | None] = {}
@@ -166,7 +165,7 @@ class Overlay:
         if known is None or self._unused.get(oid, 0) > IN_VAIN_MAX:
             if known is not None and known.table != table:
                 self._drop(oid)
-            # Should the statement be ended amid this, what there is of it counts as half dropped.
+            # If this fails, as for lack of memory, the table counts as half dropped.
             self._shown[oid], self._unused[oid] = Shown(table, base), IN_VAIN_MAX + 1
             self._tables.create(table, types_of(table))
             self._view(self._shown[oid])
@@ -193,9 +192,9 @@ class Overlay:
             self._tables.index(table, oid, columns)
 
     def _drop(self, oid: int) -> None:
-        self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")  # the last try may have been ended halfway
+        self._writes.run(f"DROP VIEW IF EXISTS temp.t{oid}")
         self._tables.drop(oid)
-        del self._shown[oid]  # first: a statement can be ended behind a call
+        del self._shown[oid]
         self._unused.pop(oid, None)
 
     # --- changes ----------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """Move the overlay's tables from memory to an encrypted file when a COPY has made them large.
 
 Statements name such a table without a schema, and SQLite looks in `main` first. A move therefore takes effect in one
-step, when the table in `main` is dropped, and an interrupted move leaves only an unused copy.
+step, when the table in `main` is dropped, and a failed move leaves only an unused copy.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 import apsw
 
+from query.context import interrupts
 from query.execution.whole_writes import WholeWrites
 from query.spill.database import SCHEMA, SpillDatabase
 from query.spill.files import Spill
@@ -47,6 +48,7 @@ class SpilledTables:
                     self._move(oid)
         self.database.reserve()
 
+    @interrupts.held()
     def _move(self, oid: int) -> None:
         self.database.attach()
         name, run = f"x{oid}", self._writes.run

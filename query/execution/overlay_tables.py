@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import apsw
 
 from query.catalog.definitions import Table
+from query.context import interrupts
 from query.execution.changed_rows import ChangedRow
 from query.execution.overlay_views import types_of
 from query.execution.whole_writes import WholeWrites
@@ -28,8 +29,9 @@ class OverlayTables:
     def _schema(self, oid: int) -> str:
         return "spill" if self.is_spilled(oid) else "main"
 
+    @interrupts.held()
     def create(self, table: Table, types: Mapping[str, str]) -> None:
-        """A restarted statement reuses what its earlier attempt left behind."""
+        """Create the table and the indexes of its keys, if they are missing."""
         columns = "".join(f", {column} {type_}" for column, type_ in types.items())
         name = f"{self._schema(table.oid)}.x{table.oid}"
         self._writes.run(
@@ -62,7 +64,7 @@ class OverlayTables:
                 mixed[column] = "ANY"
         if mixed:
             rows = run(f"SELECT * FROM {name}").fetchall()
-            with self._sqlite:
+            with interrupts.held(), self._sqlite:
                 self.drop(table.oid)
                 self.create(table, types | mixed)
                 if rows:
@@ -85,7 +87,10 @@ class OverlayTables:
             )
         self._writes.run_in_time(
             f"INSERT INTO x{table.oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
-            [(row.number, row.stamp, version, row.values is None, *(row.values or nothing)) for row in rows],
+            [
+                (row.number, row.stamp, version, row.values is None, *(row.values or nothing))
+                for row in interrupts.checked(rows)
+            ],
         )
 
     def reserve(self) -> None:

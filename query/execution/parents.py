@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import apsw
 
 from query.catalog.definitions import ForeignKey, ShardedTable, Table
+from query.context import interrupts
 from query.errors import SqlError
 from query.execution.rules import Row, matching, matching_on, not_present, places_of
 from query.shards.writing.prefetching import ID, prefetch
@@ -93,7 +94,7 @@ class Parents:
         noted = self._transaction.timing.put_off.get((key.oid, False), ()) if key.oid in table.not_valid else None
         updated = ((row.number,) for row in rows_of(table) if row.number > 0 and row.values)
         prefetch(self._tools.connection, table, ID, updated)
-        for row in rows_of(table):
+        for row in interrupts.checked(rows_of(table)):
             if row.values is None:
                 continue
             values = tuple([row.values[places[number]] for number in key.columns])

@@ -27,7 +27,7 @@ from query.catalog.catalog import Catalog
 from query.catalog.definitions import Role, ShardedTable, Table
 from query.catalog.distribution import groups_of
 from query.catalog.privileges import Need
-from query.context.cpu_budget import NotBrief, call_briefly
+from query.context.interrupts import NotBrief, call_briefly
 from query.context.settings import Settings
 from query.emit.changes import ChangeEmitter, WrittenChange
 from query.emit.queries import Emitter, Written, write_query

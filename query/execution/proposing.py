@@ -16,6 +16,7 @@ from mesh.versioned import Codec
 from query.access import Access, harmless
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import CATALOG, Table
+from query.context import interrupts
 from query.emit.changes import WrittenChange
 from query.errors import SqlError
 from query.execution.changing import Outcome
@@ -235,5 +236,8 @@ def changed_rows(written: WrittenChange, table: Table, outcome: Outcome, catalog
     if written.kind == "delete":
         return ChangedRows(table.oid, entry, (), deleted=[(row.number, row.stamp) for row in rows])
     places = [place for place, number in enumerate(written.columns) if number in written.changed]
-    updated = [(row.number, row.stamp, *((row.values or ())[place] for place in places)) for row in rows]
+    updated = [
+        (row.number, row.stamp, *((row.values or ())[place] for place in interrupts.checked(places)))
+        for row in interrupts.checked(rows)
+    ]
     return ChangedRows(table.oid, entry, tuple(written.columns[place] for place in places), updated=updated)

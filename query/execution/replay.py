@@ -32,7 +32,7 @@ class Replay:
 
     def __init__(self) -> None:
         self.position = 0
-        """The number of calls that still count. Jobs only assign to it, because they can be interrupted anywhere."""
+        """The number of calls that still count."""
         self.can_restart = False
         """The running job may raise `MustWait`."""
         self._made: list[tuple[Hashable, bool]] = []

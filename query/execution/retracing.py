@@ -12,6 +12,7 @@ import apsw
 from query.bind.context import Context
 from query.bound.bound import BoundQuery
 from query.catalog.catalog import Catalog
+from query.context import interrupts
 from query.emit.queries import Emitter, Written, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection, Row
@@ -119,7 +120,6 @@ def _unless_refused() -> Iterator[None]:
 
 def _run(connection: Connection, written: Written, inputs: Sequence[Value]) -> Iterator[Row]:
     """Within `_standing_still`, which was shown the tables. To do that again might drop one, and SQLite cannot."""
-    if connection.has_to_stop():  # these statements are too short for SQLite to ask
-        raise apsw.InterruptError("its time is up")
+    interrupts.check()  # these statements are too short for SQLite to ask
     connection.provide(written.functions, written.system)
     return connection.sqlite.execute(written.text, tuple(inputs[: written.inputs]))

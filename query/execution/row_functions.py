@@ -13,6 +13,7 @@ from typing import Any
 
 import apsw
 
+from query.context import interrupts
 from query.types import Value
 
 Row = tuple[Value, ...]
@@ -98,6 +99,7 @@ class _Cursor:
         self.Next()
 
     def Next(self) -> None:  # noqa: N802
+        interrupts.check()
         self._row = next(self._rows, None)
         self._number += 1
 

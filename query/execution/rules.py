@@ -21,6 +21,7 @@ from mesh.dataclass import dataclass
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Column, ForeignKey, Key, ShardedTable, Table
 from query.catalog.padded_references import refuse_padded
+from query.context import interrupts
 from query.emit.changes import WrittenChange, WrittenConflict
 from query.errors import SqlError
 from query.execution.changed_rows import ChangedRow
@@ -187,7 +188,7 @@ class Rules:
                 places = [live[number] for number in numbers]
                 if are_free(self._connection, text, places, rows, partial(self._note, oid)):
                     continue
-            for row in rows:
+            for row in interrupts.checked(rows):
                 if row.values is None:
                     continue
                 key = [row.values[live[number]] for number in numbers]
@@ -393,7 +394,7 @@ def places_of(table: Table) -> dict[int, int]:
 def values_in(table: Table, columns: Sequence[int], rows: Iterable[ChangedRow]) -> Iterator[Row]:
     """Yield the values of these columns in each row that is not deleted."""
     places = places_of(table)
-    for row in rows:
+    for row in interrupts.checked(rows):
         if row.values is not None:
             yield tuple(row.values[places[number]] for number in columns)
 
@@ -407,7 +408,7 @@ def moved(
     def stays(old: Row | None, new: Row | None) -> bool:
         return old is not None and new is not None and all(old[each - 1] == new[places[each]] for each in columns)
 
-    return [row for row in rows if not stays(before.get(row.number), row.values)]
+    return [row for row in interrupts.checked(rows) if not stays(before.get(row.number), row.values)]
 
 
 def matching(columns: Sequence[Column], equals: str = "=") -> str:

@@ -6,6 +6,7 @@ forgotten, and it begins anew in a thread. A thread costs 0.16 ms, as much as fi
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -14,13 +15,13 @@ from typing import TypeVar
 
 import apsw
 import trio
-from outcome import acapture
 
+from query.context.interrupts import CpuBudget, Deadline, run_until, watch
 from query.errors import SqlError
 from query.execution.replay import Replay
 from query.execution.sequences import NoValueLeft
 from query.execution.sqlite_errors import translated
-from query.execution.turns import Aside, Turns, release_frames, uninterrupted
+from query.execution.turns import Turns, lower_priority
 from query.shards.reading.errors import SnapshotTooOld
 from query.spill.rows import Pace
 
@@ -30,13 +31,7 @@ ON_THE_LOOP_S = 0.004
 """Less than a tick of a busy machine's scheduler."""
 
 TURNS_MAX = 2
-"""A busy machine has this process stand still anywhere: a job whose turn has passed in that way gets another one."""
-
-STEPS = 5000
-"""Of SQLite's machine between two looks at the clock: some 0.2 ms."""
-
-ASKED_WITHIN_S = 0.1
-"""So soon SQLite has asked whether to go on, unless it waits for a function."""
+"""A job gets another turn if it spent the first one waiting for a processor or importing a module."""
 
 THREADS_MAX = 24
 """Who wants one more waits until another statement is done, if it ever is. Each takes 8 MiB of what the process may
@@ -68,9 +63,9 @@ class Runner:
     def __init__(self, connection: apsw.Connection, threads: trio.CapacityLimiter, turns: Turns) -> None:
         self._sqlite = connection
         self._turns = turns
-        self._aside = Aside()
+        self._job_deadline = Deadline(NEVER)
+        self._thread_cpu_s = 0.0  # used by the last job in a thread
         self.replay = Replay()
-        self._cancelled = trio.Event()
         self._threads = threads
         self.turn_s = ON_THE_LOOP_S
         """For a job on the loop."""
@@ -81,7 +76,7 @@ class Runner:
         self.lock_limit_s = NEVER
         """For one wait: `lock_timeout`."""
         self._ends = NEVER  # the time of the job at work
-        self._is_cancelled = self._is_aside = False
+        self._is_cancelled = False
         self._statement = 0
         self.was_aside = False
         """The last job was done in a thread: others have gone on meanwhile."""
@@ -91,7 +86,7 @@ class Runner:
         self.waits_for = ""
         """What a statement waits for at this moment, as PostgreSQL's `wait_event` calls it; "": it does not."""
         self._until = NEVER
-        connection.set_progress_handler(self.has_to_stop, STEPS)
+        watch(connection)
 
     def begin_statement(self, statement: int = 0) -> None:
         """Whoever cancels something from now on means the next jobs.
@@ -120,7 +115,7 @@ class Runner:
         """What runs ends soon; for any task."""
         self._is_cancelled = True
         self._pause.cancel()
-        self._cancelled.set()
+        self._job_deadline.expire()
 
     def refuse_cancelled(self) -> None:
         """Raise 57014 if the statement was."""
@@ -142,10 +137,10 @@ class Runner:
         """Have a job wait. On the loop nobody may: it begins anew in a thread."""
         if self._until != NEVER:
             raise apsw.InterruptError("it has to wait")
-        with uninterrupted():
-            trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
+        trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
         if self._is_cancelled or time.monotonic() >= self._ends:
-            raise apsw.InterruptError("it was cancelled")
+            self._job_deadline.expire()
+            self._job_deadline.check()
 
     def require_thread(self) -> None:
         """Raise `NeedsThread` if the running job is on the loop."""
@@ -207,9 +202,14 @@ class Runner:
         """
         self._until = time.monotonic() + ON_THE_LOOP_S
         try:
-            return self._turns.take(job, 2 * ON_THE_LOOP_S)
+            return self._take_turn(job, ON_THE_LOOP_S)
         finally:
             self._until = NEVER
+
+    def _take_turn(self, job: Callable[[], T], seconds: float) -> T:
+        """Run a job on the loop. Python code gets a second turn's time to process what SQLite found in the first."""
+        self._job_deadline = CpuBudget(2 * seconds, min(self._until, self._ends))
+        return run_until(self._job_deadline, partial(translated, job))
 
     async def run(
         self,
@@ -239,8 +239,9 @@ class Runner:
         if not is_long and (not self._statement or self._turns.gives(self._statement)):
             for _ in range(TURNS_MAX):
                 self._until, self._ends, began = time.monotonic() + self.turn_s, ends, time.thread_time()
+                modules = len(sys.modules)
                 try:
-                    return self._turns.take(partial(translated, job), 2 * self.turn_s)
+                    return self._take_turn(job, self.turn_s)
                 except NoValueLeft:
                     self.may_leave = may_leave  # it begins anew, and may turn out to be long then
                     raise
@@ -248,6 +249,7 @@ class Runner:
                     is_long, stood_still = True, False
                 except apsw.InterruptError:
                     stood_still = time.monotonic() > self._until and time.thread_time() - began < self.turn_s / 2
+                    stood_still |= len(sys.modules) > modules
                 finally:
                     self._until = self._ends = NEVER  # what is done between the jobs has no limit
                 if again is not None:
@@ -263,7 +265,7 @@ class Runner:
                 return await self._run_aside(job, ends)
             return await self.replay.run(partial(self._run_until_current, job, again, ends), again)
         finally:
-            if may_leave is not None and self._aside.used_s > self.turn_s:
+            if may_leave is not None and self._thread_cpu_s > self.turn_s:
                 self._turns.was_long(self._statement)
 
     async def _run_until_current(self, job: Callable[[], T], again: Callable[[], object] | None, ends: float) -> T:
@@ -281,14 +283,23 @@ class Runner:
         return await self._run_aside(job, ends)
 
     async def _run_aside(self, job: Callable[[], T], ends: float) -> T:
-        self._ends, self.was_aside, self._is_aside = ends, True, True
+        self.refuse_cancelled()
+        self._ends, self.was_aside, self._job_deadline = ends, True, Deadline(ends)
         try:
-            return await self._in_thread(partial(translated, job))
+            return await trio.to_thread.run_sync(self._run_in_thread, job, limiter=self._threads)
         except apsw.InterruptError as error:
-            release_frames(error)
             raise self._ended() from error
         finally:
-            self._ends, self._is_aside = NEVER, False
+            self._ends = NEVER
+
+    def _run_in_thread(self, job: Callable[[], T]) -> T:
+        lower_priority()
+        began = time.thread_time()
+        try:
+            self._job_deadline.check()  # it may have waited long for the thread
+            return run_until(self._job_deadline, partial(translated, job))
+        finally:
+            self._thread_cpu_s = time.thread_time() - began
 
     async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
         """`run` what is no part of the statement that follows: neither its time, nor a reason for it to leave."""
@@ -298,28 +309,3 @@ class Runner:
             return await self.run(job, is_long=is_long)
         finally:
             self.timeout_s, self.deadline, self.may_leave, self._statement = before
-
-    async def _in_thread(self, job: Callable[[], T]) -> T:
-        self._aside.begin()
-        self._cancelled = trio.Event()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._end_in_time)
-            found = await acapture(partial(trio.to_thread.run_sync, self._aside.run, job, limiter=self._threads))
-            nursery.cancel_scope.cancel()
-        return found.unwrap()
-
-    async def _end_in_time(self) -> None:
-        """SQLite asks `has_to_stop`; where it does not, because a function takes long, that is ended as well."""
-        with trio.move_on_after(max(0.0, self._ends - time.monotonic())):
-            await self._cancelled.wait()
-        await trio.sleep(ASKED_WITHIN_S)
-        self._aside.end()
-
-    def has_to_stop(self) -> bool:
-        """Whether the job's time is up, or somebody has cancelled it.
-
-        Never between the jobs: what ends a transaction, or follows its commit, has to be done whatever was cancelled.
-        """
-        if self._is_cancelled:
-            return self._is_aside or self._until != NEVER
-        return time.monotonic() > min(self._until, self._ends)

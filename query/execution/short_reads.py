@@ -211,10 +211,7 @@ class ShortReads:
         return int(found[0][0]) if found and found[0][0] is not None else None
 
     def _numbers_aside(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
-        """`numbers` for a thread. On the loop's connection it would hold all others up, or at the state that it sees.
-
-        If the thread is ended halfway, its connection is not used again.
-        """
+        """`numbers` for a thread. On the loop's connection it would block others, or keep them on its snapshot."""
         try:
             connection = self._aside.pop()
         except IndexError:

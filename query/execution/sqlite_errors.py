@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import apsw
 
+from query.context import interrupts
 from query.errors import SqlError, too_deep, unsupported
 from query.limits import Limit
 
@@ -36,6 +37,7 @@ def translated(job: Callable[[], T]) -> T:
     try:
         return job()
     except (apsw.SQLError, apsw.TooBigError) as error:
+        interrupts.raise_if_fired()  # SQLite reports some interrupts as plain errors
         told = str(error)
         if any(words in told for words in TOO_DEEP):
             raise too_deep() from error
@@ -45,8 +47,3 @@ def translated(job: Callable[[], T]) -> T:
             if begin in told:
                 raise SqlError(sqlstate, what) from error
         raise unsupported(f"this statement ({told})") from error
-    except SystemError as error:
-        # What ended an aggregate was raised where SQLite goes on all the same: the next function hears of it.
-        if isinstance(error.__cause__, apsw.InterruptError | SqlError):
-            raise error.__cause__ from error
-        raise

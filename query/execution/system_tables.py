@@ -10,6 +10,7 @@ from typing import Any
 
 import apsw
 
+from query.context import interrupts
 from query.context.settings import Moment
 from query.resolution.system_rows import system_relation
 from query.system.all import find
@@ -86,9 +87,10 @@ class Cursor:
 
     def Filter(self, column: int, _: object, wanted: Sequence[Value]) -> None:  # noqa: N802
         self._rows = self._table.found(column, wanted)
-        self._record = next(self._rows, None)
+        self.Next()
 
     def Next(self) -> None:  # noqa: N802
+        interrupts.check()
         self._record = next(self._rows, None)
 
     def Eof(self) -> bool:  # noqa: N802

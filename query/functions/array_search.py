@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from query.context import interrupts
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Accumulator, Aggregate, Library, Scalar
@@ -27,7 +28,7 @@ def _places(kinds: Kinds, array: bytes, element: Value) -> Iterator[int]:
         raise SqlError("0A000", "searching for elements in multidimensional arrays is not supported")
     is_it = _test(kinds, element)
     lower = dimensions[0][0] if dimensions else 1
-    return (lower + index for index, item in enumerate(elements) if is_it(item))
+    return (lower + index for index, item in enumerate(interrupts.checked(elements)) if is_it(item))
 
 
 def _test(kinds: Kinds, element: Value) -> Callable[[Value], bool]:
@@ -68,7 +69,9 @@ def remove(kinds: Kinds, array: bytes | None, element: Value) -> bytes | None:
     if len(dimensions) > 1:
         raise SqlError("0A000", "removing elements from multidimensional arrays is not supported")
     is_it = _test(kinds, element)
-    return listed([item for item in elements if not is_it(item)], dimensions[0][0] if dimensions else 1)
+    return listed(
+        [item for item in interrupts.checked(elements) if not is_it(item)], dimensions[0][0] if dimensions else 1
+    )
 
 
 @LIBRARY.scalar("array_replace", strict=False, typed=True)
@@ -77,7 +80,7 @@ def replace(kinds: Kinds, array: bytes | None, element: Value, other: Value) -> 
         return None
     dimensions, elements = unpack(array)
     is_it = _test(kinds, element)
-    return pack(dimensions, [other if is_it(item) else item for item in elements])
+    return pack(dimensions, [other if is_it(item) else item for item in interrupts.checked(elements)])
 
 
 @LIBRARY.scalar("array_to_text_null", strict=False, typed=True, momentary=True)
@@ -88,8 +91,10 @@ def to_string(
     if array is None or separator is None:
         return None
     write = codec_of(ELEMENT_OF[kinds[0]]).write_text
-    texts = (null if item is None else write(item, -1, moment.settings) for item in unpack(array)[1])
-    return separator.join(text for text in texts if text is not None)
+    texts = (
+        null if item is None else write(item, -1, moment.settings) for item in interrupts.checked(unpack(array)[1])
+    )
+    return separator.join(text for text in interrupts.checked(texts) if text is not None)
 
 
 LIBRARY.add("array_to_text", Scalar(to_string, typed=True, momentary=True))
@@ -103,7 +108,7 @@ def split(text: str | None, separator: str | None, null: str | None = None) -> b
     if not text:
         return pack((), ())
     parts: Sequence[str] = list(text) if separator is None else text.split(separator) if separator else [text]
-    return listed([None if part == null else part for part in parts])
+    return listed([None if part == null else part for part in interrupts.checked(parts)])
 
 
 @LIBRARY.scalar("width_bucket_array", typed=True)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
 from query.types import ELEMENT_OF, Value
@@ -83,7 +84,7 @@ def smaller(kinds: Kinds, first: bytes, second: bytes) -> bytes:
 
 def _members(kinds: Kinds, array: Value) -> set[Value]:
     identity = identity_of(ELEMENT_OF[kinds[0]])
-    return {identity(item) for item in unpack(array)[1] if item is not None}
+    return {identity(item) for item in interrupts.checked(unpack(array)[1]) if item is not None}
 
 
 @LIBRARY.scalar("arraycontains", typed=True)
@@ -105,7 +106,7 @@ def _any(kinds: Kinds, value: Value, array: Value) -> int | None:
         return None if elements else 0
     identity = identity_of(ELEMENT_OF[kinds[1]])
     wanted = identity(value)
-    if any(item is not None and identity(item) == wanted for item in elements):
+    if any(item is not None and identity(item) == wanted for item in interrupts.checked(elements)):
         return 1
     return None if None in elements else 0
 
@@ -194,7 +195,9 @@ def get_slice(array: bytes, *bounds: int) -> bytes:
         ranges.append(range(start - lower, end - lower + 1))
     places = [0]
     for wanted, (_, length) in zip(ranges, dimensions, strict=True):
-        places = [place * length + offset for place in places for offset in wanted]
+        places = [
+            place * length + offset for place in interrupts.checked(places) for offset in interrupts.checked(wanted)
+        ]
     return pack([(1, len(wanted)) for wanted in ranges], [elements[place] for place in places])
 
 
@@ -309,7 +312,7 @@ def _dimension_values(array: bytes) -> list[int]:
         raise _bad_subscripts(detail="Dimension array must be one dimensional.")
     if None in elements:
         raise SqlError("22004", "dimension values cannot be null")
-    return [int(item or 0) for item in elements]
+    return [int(item or 0) for item in interrupts.checked(elements)]
 
 
 @LIBRARY.scalar("trim_array")

@@ -11,6 +11,7 @@ from base64 import b64encode
 from binascii import a2b_base64
 from collections.abc import Callable
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.values.texts import decoded, unhex
@@ -93,7 +94,7 @@ _BASE64 = re.compile(r"[A-Za-z0-9+/]*(={0,2})")
 
 def _to_base64(value: bytes) -> str:
     text = b64encode(value).decode()
-    return "\n".join(text[at : at + BASE64_LINE] for at in range(0, len(text), BASE64_LINE))
+    return "\n".join(text[at : at + BASE64_LINE] for at in interrupts.checked(range(0, len(text), BASE64_LINE)))
 
 
 def _from_base64(text: str) -> bytes:
@@ -112,10 +113,10 @@ def _from_base64(text: str) -> bytes:
 
 def _from_escaped(text: str) -> bytes:
     pieces = re.split(r"\\([0-3][0-7]{2}|\\)", text)
-    if any("\\" in piece for piece in pieces[::2]):
+    if any("\\" in piece for piece in interrupts.checked(pieces[::2])):
         raise SqlError("22P02", "invalid input syntax for type bytea")
     found = bytearray()
-    for place, piece in enumerate(pieces):
+    for place, piece in enumerate(interrupts.checked(pieces)):
         if place % 2 == 0:
             found += piece.encode()
         else:
@@ -126,7 +127,8 @@ def _from_escaped(text: str) -> bytes:
 def _escape(value: bytes) -> str:
     """Unlike the output of bytea this leaves all of ASCII but the character 0 as it is."""
     return "".join(
-        "\\\\" if byte == 0x5C else f"\\{byte:03o}" if byte == 0 or byte >= 0x80 else chr(byte) for byte in value
+        "\\\\" if byte == 0x5C else f"\\{byte:03o}" if byte == 0 or byte >= 0x80 else chr(byte)
+        for byte in interrupts.checked(value)
     )
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from query.context import interrupts
 from query.functions import regular_expressions, texts
 from query.functions.comparisons import OPERATORS
 from query.functions.library import COMPARISONS, Aggregate, Library, Rows, Scalar
@@ -76,15 +77,20 @@ def strpos(text: str, wanted: str) -> int:
 
 @LIBRARY.scalar("citext_replace")
 def replaced(text: str, old: str, new: str) -> str:
-    return str(_replace(text, _SPECIAL.sub(r"\\\1", old), new, "g"))
+    return str(_replace(text, _SPECIAL.sub(_escaped, old), new, "g"))
 
 
 @LIBRARY.scalar("citext_split_part")
 def split_part(text: str, delimiter: str, number: int) -> Value:
-    parts = unpack(_split(text, _SPECIAL.sub(r"\\\1", delimiter)))[1]
+    parts = unpack(_split(text, _SPECIAL.sub(_escaped, delimiter)))[1]
     return parts[number - 1] if 0 < number <= len(parts) else None
 
 
 @LIBRARY.scalar("citext_translate")
 def translate(text: str, old: str, new: str) -> str:
     return texts.translate(texts.translate(text, texts.lower(old), new), texts.upper(old), new)
+
+
+def _escaped(found: re.Match[str]) -> str:
+    interrupts.check()
+    return "\\" + found[1]

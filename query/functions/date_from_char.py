@@ -12,6 +12,7 @@ import re
 from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.date_patterns import ROMAN, Kind, Piece, is_separator, parse
@@ -99,7 +100,7 @@ class Reader:
         return self.values.get(slot, 0)
 
     def read(self) -> None:
-        for index, piece in enumerate(self.pieces):
+        for index, piece in enumerate(interrupts.checked(self.pieces)):
             if self.at >= len(self.text):
                 return
             if not self.exact and piece.field != "FX" and (piece.kind is Kind.FIELD or index == 0):
@@ -125,6 +126,7 @@ class Reader:
 
     def pass_spaces(self) -> None:
         while self.at < len(self.text) and self.text[self.at] in _SPACES:
+            interrupts.check()
             self.at += 1
             self.extra += 1
 
@@ -215,6 +217,7 @@ class Reader:
         """Where the digits begin."""
         at = self.at
         while at < len(self.text) and self.text[at] in _SPACES:
+            interrupts.check()
             at += 1
         return at
 

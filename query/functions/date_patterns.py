@@ -10,6 +10,7 @@ from enum import Enum
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 
 
 class Kind(Enum):
@@ -56,7 +57,7 @@ _PIECE = re.compile(
 def parse(pattern: str) -> tuple[Piece, ...]:
     """The pieces of a pattern, from left to right."""
     pieces: list[Piece] = []
-    for match in _PIECE.finditer(pattern):
+    for match in interrupts.checked(_PIECE.finditer(pattern)):
         if match["name"]:
             prefix = (match["prefix"] or "").upper()
             ordinal = match["suffix"] if match["suffix"] in ("TH", "th") else ""
@@ -64,7 +65,10 @@ def parse(pattern: str) -> tuple[Piece, ...]:
                 Piece(Kind.FIELD, match["name"], fill=prefix != "FM", local=prefix == "TM", ordinal=ordinal or "")
             )
         elif match["quoted"] is not None:
-            pieces += [Piece(Kind.TEXT, letter) for letter in re.sub(r"\\(.)", r"\1", match["quoted"], flags=re.DOTALL)]
+            pieces += [
+                Piece(Kind.TEXT, letter)
+                for letter in interrupts.checked("".join(re.split(r"\\(.)", match["quoted"], flags=re.DOTALL)))
+            ]
         elif letter := match["escaped"] or match["character"]:
             pieces.append(Piece(_kind(letter), letter))
     return tuple(pieces)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.date_patterns import ROMAN, Kind, Piece, parse
@@ -184,7 +185,10 @@ def _roman(shown: Shown, piece: Piece) -> str:
 
 
 def _write(shown: Shown, pattern: str) -> str:
-    return "".join(_written(shown, piece) if piece.kind is Kind.FIELD else piece.text for piece in parse(pattern))
+    return "".join(
+        _written(shown, piece) if piece.kind is Kind.FIELD else piece.text
+        for piece in interrupts.checked(parse(pattern))
+    )
 
 
 def _at(local_us: int, east: int = 0, zone: str = "") -> Shown:

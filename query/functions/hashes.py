@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 
+from query.context import interrupts
 from query.functions.library import Library
 
 LIBRARY = Library()
@@ -31,7 +32,7 @@ def hash_bytes(data: bytes, seed: int = 0) -> int:
     if seed:
         a, b, c = _mixed(a + (seed >> 32 & WORD), b + (seed & WORD), c)
     whole = len(data) - len(data) % 12
-    for x, y, z in struct.iter_unpack("<3I", data[:whole]):
+    for x, y, z in interrupts.checked(struct.iter_unpack("<3I", data[:whole])):
         a, b, c = _mixed(a + x, b + y, c + z)
     x, y, z = struct.unpack("<3I", data[whole:].ljust(12, b"\0"))
     a, b, c = a + x, b + y, c + (z << 8)

@@ -14,6 +14,7 @@ from decimal import Decimal
 from functools import lru_cache
 from json import JSONDecoder
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
 from query.types import Value
@@ -37,6 +38,7 @@ def members(text: str) -> Iterator[tuple[str, str]]:
     """Key and value of each member of a json object, the value as it is written."""
     at = _SPACES.match(text).end() + 1  # type: ignore[union-attr]  # it always matches
     while True:
+        interrupts.check()
         at = _SPACES.match(text, at).end()  # type: ignore[union-attr]
         if text[at] == "}":
             return
@@ -55,6 +57,7 @@ def elements(text: str) -> Iterator[str]:
     """Each element of a json array, as it is written."""
     at = _SPACES.match(text).end() + 1  # type: ignore[union-attr]
     while True:
+        interrupts.check()
         at = _SPACES.match(text, at).end()  # type: ignore[union-attr]
         if text[at] == "]":
             return
@@ -101,7 +104,7 @@ def _json_element(text: str, index: int) -> str | None:
 
 def _json_path(text: str, path: bytes) -> str | None:
     found: str | None = text.strip(" \t\n\r")
-    for step in unpack(path)[1]:
+    for step in interrupts.checked(unpack(path)[1]):
         if step is None or found is None:
             return None
         if kind(found) == "object":
@@ -125,7 +128,7 @@ def _jsonb_element(document: Json, index: int) -> tuple[Json] | None:
 
 def _jsonb_path(document: Json, path: bytes) -> tuple[Json] | None:
     found: tuple[Json] | None = (document,)
-    for step in unpack(path)[1]:
+    for step in interrupts.checked(unpack(path)[1]):
         if step is None or found is None:
             return None
         if isinstance(found[0], list):
@@ -165,7 +168,7 @@ def _scalars(text: str) -> dict[str, str | None]:
     shown = {True: "true", False: "false", None: None}
     return {
         key: value if isinstance(value, str) else shown[value]
-        for key, value in found.items()
+        for key, value in interrupts.checked(found.items())
         if not isinstance(value, dict | list)
     }
 
@@ -266,9 +269,11 @@ for _name, _written in {"": write, "_text": text_of}.items():
 def same(first: Json, second: Json) -> bool:
     """Equal as JSON: 1 is 1.0, and not true."""
     if isinstance(first, list) and isinstance(second, list):
-        return len(first) == len(second) and all(map(same, first, second))
+        return len(first) == len(second) and all(map(same, interrupts.checked(first), second))
     if isinstance(first, dict) and isinstance(second, dict):
-        return first.keys() == second.keys() and all(same(value, second[key]) for key, value in first.items())
+        return first.keys() == second.keys() and all(
+            same(value, second[key]) for key, value in interrupts.checked(first.items())
+        )
     numbers = (int, Decimal)
     if isinstance(first, numbers) and isinstance(second, numbers):
         return isinstance(first, bool) == isinstance(second, bool) and first == second
@@ -278,9 +283,13 @@ def same(first: Json, second: Json) -> bool:
 def contains(whole: Json, part: Json) -> bool:
     """Whether all that is in a document is in another one at its place; the order in arrays doesn't matter."""
     if isinstance(part, dict):
-        return isinstance(whole, dict) and all(key in whole and contains(whole[key], part[key]) for key in part)
+        return isinstance(whole, dict) and all(
+            key in whole and contains(whole[key], part[key]) for key in interrupts.checked(part)
+        )
     if isinstance(part, list):
-        return isinstance(whole, list) and all(any(contains(item, wanted) for item in whole) for wanted in part)
+        return isinstance(whole, list) and all(
+            any(contains(item, wanted) for item in interrupts.checked(whole)) for wanted in interrupts.checked(part)
+        )
     return same(whole, part)
 
 
@@ -288,7 +297,9 @@ def contains(whole: Json, part: Json) -> bool:
 def jsonb_contains(whole: str, part: str) -> int:
     one, other = parsed(whole), parsed(part)
     if isinstance(one, list) and not isinstance(other, list | dict):
-        return int(any(same(item, other) for item in one))  # a scalar alone counts as an array of it
+        return int(
+            any(same(item, other) for item in interrupts.checked(one))
+        )  # a scalar alone counts as an array of it
     return int(contains(one, other))
 
 
@@ -297,7 +308,9 @@ LIBRARY.add("jsonb_contained", Scalar(lambda part, whole: jsonb_contains(whole, 
 
 def _has(document: Json, key: Value) -> bool:
     if isinstance(document, dict | list):
-        return key in document if isinstance(document, dict) else any(item == key for item in document)
+        return (
+            key in document if isinstance(document, dict) else any(item == key for item in interrupts.checked(document))
+        )
     return isinstance(document, str) and document == key
 
 
@@ -307,7 +320,7 @@ LIBRARY.add("jsonb_exists", Scalar(lambda document, key: int(_has(parsed(documen
 def _has_several(test: Callable[[Iterator[bool]], bool]) -> Scalar:
     def exists(document: str, keys: bytes) -> int:
         found = parsed(document)
-        return int(test(_has(found, key) for key in unpack(keys)[1] if key is not None))
+        return int(test(_has(found, key) for key in interrupts.checked(unpack(keys)[1]) if key is not None))
 
     return Scalar(exists)
 

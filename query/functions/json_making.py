@@ -10,6 +10,7 @@ from json.encoder import encode_basestring
 from typing import cast
 
 from query import types
+from query.context import interrupts
 from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
 from query.errors import SqlError
 from query.functions.library import Aggregate, Library, Scalar
@@ -67,9 +68,12 @@ def as_json(type_: int, value: Value, settings: Settings) -> str:
 
 def _array(type_: int, value: Value, settings: Settings, comma: str = ",") -> str:
     dimensions, elements = unpack(value)
-    texts = [as_json(ELEMENT_OF[type_], item, settings) for item in elements]
+    texts = [as_json(ELEMENT_OF[type_], item, settings) for item in interrupts.checked(elements)]
     lengths = [length for _, length in dimensions]
-    inner = [braced(texts[start : start + size], lengths[1:], "[", ",", "]") for start, size in _rows(texts, lengths)]
+    inner = [
+        braced(texts[start : start + size], lengths[1:], "[", ",", "]")
+        for start, size in interrupts.checked(_rows(texts, lengths))
+    ]
     return f"[{comma.join(inner)}]" if len(lengths) > 1 else f"[{comma.join(texts)}]"
 
 
@@ -84,7 +88,7 @@ def _record(value: Value, settings: Settings, comma: str = ",") -> str:
 def _rows(texts: Sequence[str], lengths: Sequence[int]) -> Sequence[tuple[int, int]]:
     """Where each part of the first dimension begins, and how long it is."""
     size = len(texts) // lengths[0] if lengths else 1
-    return [(start, size) for start in range(0, len(texts), size)]
+    return [(start, size) for start in interrupts.checked(range(0, len(texts), size))]
 
 
 def as_document(type_: int, value: Value, settings: Settings) -> Json:
@@ -172,7 +176,10 @@ def jsonb_build_array(moment: Moment, kinds: Kinds, *values: Value) -> str:
 def _object_of(keys: Sequence[Value], values: Sequence[Value]) -> list[tuple[str, str | None]]:
     if None in keys:
         raise SqlError("22004", "null value not allowed for object key")
-    return [(str(key), None if value is None else str(value)) for key, value in zip(keys, values, strict=True)]
+    return [
+        (str(key), None if value is None else str(value))
+        for key, value in zip(interrupts.checked(keys), values, strict=True)
+    ]
 
 
 def _of_one(array: bytes) -> list[tuple[str, str | None]]:
@@ -198,7 +205,8 @@ def _of_two(keys: bytes, values: bytes) -> list[tuple[str, str | None]]:
 
 def _written(members: list[tuple[str, str | None]]) -> str:
     texts = (
-        f"{encode_basestring(key)} : {'null' if value is None else encode_basestring(value)}" for key, value in members
+        f"{encode_basestring(key)} : {'null' if value is None else encode_basestring(value)}"
+        for key, value in interrupts.checked(members)
     )
     return f"{{{', '.join(texts)}}}"
 
@@ -230,7 +238,12 @@ def _json_agg(moment: Moment, kinds: Kinds) -> _Collected:
 
     def together(rows: list[object]) -> str:
         first, *others = map(str, rows)
-        return "[" + first + "".join(f", {'' if other == 'null' else line}{other}" for other in others) + "]"
+        return (
+            "["
+            + first
+            + "".join(f", {'' if other == 'null' else line}{other}" for other in interrupts.checked(others))
+            + "]"
+        )
 
     return _Collected(lambda value: as_json(kinds[0], value, moment.settings), together)
 

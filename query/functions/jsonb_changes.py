@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring
 from typing import Any
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.json_access import kind
 from query.functions.library import Library, Scalar
@@ -97,8 +98,8 @@ def delete(document: str, key: str) -> str:
 def _without(document: str, keys: Sequence[Value]) -> str:
     found = _no_scalar(document)
     if isinstance(found, dict):
-        return write({key: value for key, value in found.items() if key not in keys})
-    return write([item for item in found if not (isinstance(item, str) and item in keys)])
+        return write({key: value for key, value in interrupts.checked(found.items()) if key not in keys})
+    return write([item for item in interrupts.checked(found) if not (isinstance(item, str) and item in keys)])
 
 
 LIBRARY.add("jsonb_delete_array", Scalar(lambda document, keys: _without(document, unpack(keys)[1])))
@@ -179,7 +180,7 @@ def _drop(holder: Json, where: str | int, there: bool) -> Json:
     if not there:
         return holder
     if isinstance(holder, dict):
-        return {key: value for key, value in holder.items() if key != where}
+        return {key: value for key, value in interrupts.checked(holder.items()) if key != where}
     assert isinstance(holder, list) and isinstance(where, int), "an array is changed at an index"
     return holder[:where] + holder[where + 1 :]
 
@@ -237,8 +238,8 @@ def set_lax(
 
 def _stripped(value: Json) -> Json:
     if isinstance(value, dict):
-        return {key: _stripped(member) for key, member in value.items() if member is not None}
-    return [_stripped(item) for item in value] if isinstance(value, list) else value
+        return {key: _stripped(member) for key, member in interrupts.checked(value.items()) if member is not None}
+    return [_stripped(item) for item in interrupts.checked(value)] if isinstance(value, list) else value
 
 
 LIBRARY.add("jsonb_strip_nulls", Scalar(lambda document: write(_stripped(parsed(document)))))
@@ -257,10 +258,14 @@ _AS_WRITTEN = json.JSONDecoder(parse_int=_Number, parse_float=_Number, object_pa
 
 def _compact(value: Any) -> str:
     if isinstance(value, _Object):
-        inner = (f"{encode_basestring(key)}:{_compact(member)}" for key, member in value if member is not None)
+        inner = (
+            f"{encode_basestring(key)}:{_compact(member)}"
+            for key, member in interrupts.checked(value)
+            if member is not None
+        )
         return f"{{{','.join(inner)}}}"
     if isinstance(value, list):
-        return f"[{','.join(map(_compact, value))}]"
+        return f"[{','.join(map(_compact, interrupts.checked(value)))}]"
     return str(value) if isinstance(value, _Number) else scalar(value)
 
 
@@ -272,9 +277,12 @@ def _pretty(value: Json, indent: str) -> str:
         return scalar(value)
     inner = indent + "    "
     if isinstance(value, dict):
-        lines = [f"{inner}{encode_basestring(key)}: {_pretty(member, inner)}" for key, member in value.items()]
+        lines = [
+            f"{inner}{encode_basestring(key)}: {_pretty(member, inner)}"
+            for key, member in interrupts.checked(value.items())
+        ]
     else:
-        lines = [inner + _pretty(item, inner) for item in value]
+        lines = [inner + _pretty(item, inner) for item in interrupts.checked(value)]
     opening, closing = "{}" if isinstance(value, dict) else "[]"
     return "\n".join([opening, *([",\n".join(lines)] if lines else []), indent + closing])
 

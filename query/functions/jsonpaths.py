@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 
+from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.functions.json_access import same
 from query.functions.library import Library, Rows, Scalar
@@ -54,6 +55,7 @@ class Search:
                 yield from self._go_on(node.steps, start)
 
     def _go_on(self, steps: Sequence[Node], value: Json) -> Iterator[Json]:
+        interrupts.check()
         if not steps:
             yield value
             return
@@ -93,10 +95,14 @@ class Search:
         found = list(self.values(node, current))
         if self.strict:
             return found
-        return [item for value in found for item in (value if isinstance(value, list) else [value])]
+        return [
+            item
+            for value in interrupts.checked(found)
+            for item in (interrupts.checked(value if isinstance(value, list) else [value]))
+        ]
 
     def _sign(self, node: Node, current: Json) -> Iterator[Json]:
-        for value in self.unwrapped(node.operands[0], current):
+        for value in interrupts.checked(self.unwrapped(node.operands[0], current)):
             if not _number(value):
                 what = f"operand of unary jsonpath operator {node.kind[-1]} is not a numeric value"
                 raise Missing("2203B", what)
@@ -121,7 +127,7 @@ class Search:
     def _step(self, step: Node, value: Json, *, unwrap: bool) -> Iterator[Json]:
         of_elements = step.kind in (".", ".*", "?") or (step.kind == "method" and _name(step) not in ("type", "size"))
         if of_elements and isinstance(value, list) and unwrap:
-            for item in value:
+            for item in interrupts.checked(value):
                 yield from self._step(step, item, unwrap=False)
             return
         match step.kind:
@@ -170,7 +176,7 @@ class Search:
             ranges = [[self._index(bound, value) for bound in bounds.operands] for bounds in step.operands]
         finally:
             self.last.pop()
-        for bounds in ranges:
+        for bounds in interrupts.checked(ranges):
             first, last = bounds[0], bounds[-1]
             if self.strict and not 0 <= first <= last < len(value):
                 raise Missing("22033", "jsonpath array subscript is out of bounds")
@@ -200,7 +206,9 @@ class Search:
                 raise Missing("2203C", "jsonpath item method .keyvalue() can only be applied to an object")
             if value and value is not self.document:
                 raise unsupported("jsonpath item method .keyvalue() on a nested object")
-            yield from (ordered({"id": 0, "key": key, "value": member}) for key, member in value.items())
+            yield from (
+                ordered({"id": 0, "key": key, "value": member}) for key, member in interrupts.checked(value.items())
+            )
         else:
             yield _numeric_method(name, value)
 
@@ -235,7 +243,7 @@ class Search:
             return None
         found = unknown = False
         for one in left:
-            for other in right:
+            for other in interrupts.checked(right):
                 answer = _compare(node.kind, one, other)
                 if answer and not self.strict:
                     return True
@@ -285,7 +293,7 @@ def _levels(value: Json, level: int, first: int, last: int) -> Iterator[Json]:
     if level >= first >= 0 or (first == -1 and level and not isinstance(value, dict | list)):
         yield value
     if last == -1 or level < last:
-        for item in inner:
+        for item in interrupts.checked(inner):
             yield from _levels(item, level + 1, first, last)
 
 

@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 
 from query import types
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.types import Value
@@ -44,7 +45,7 @@ def unistr(text: str) -> str:
     found = []
     end = 0
     high = 0  # the first half of a character that takes two
-    for match in _ESCAPE.finditer(text):
+    for match in interrupts.checked(_ESCAPE.finditer(text)):
         between = text[end : match.start()]
         end = match.end()
         digits = match[2] or match[3] or match[4] or match[5]
@@ -89,6 +90,7 @@ def parse_ident(name: str, is_strict: int = 1) -> bytes:
     parts = []
     at = 0
     while True:
+        interrupts.check()
         match = _PART.match(name, at)
         if match is None or match[1] == "":
             what = "Quoted identifier must not be empty." if match else ""

@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 
+from query.context import interrupts
 from query.functions.floats import Float, stored
 from query.functions.integers import bounded, wrapped
 from query.functions.library import Library, Scalar
@@ -96,7 +97,7 @@ class Writer:
         return last
 
     def write(self) -> str:
-        for pattern, character in self.shown.parts:
+        for pattern, character in interrupts.checked(self.shown.parts):
             if pattern.upper() in DIGITS:
                 self._digit(pattern.upper())
             else:
@@ -195,7 +196,7 @@ def _in_roman(shown: Picture, number: int) -> str:
     blank = "" if shown.is_tight else " "
     parts = dict.fromkeys((",", "G", "g", "MI", "mi", "PL", "pl"), blank)
     parts |= {"RN": text, "rn": text.lower(), "L": " ", "l": " ", "SG": END, "sg": END}
-    return _until_end(character or parts.get(pattern, "") for pattern, character in shown.parts)
+    return _until_end(character or parts.get(pattern, "") for pattern, character in interrupts.checked(shown.parts))
 
 
 def _placed(shown: Picture, digits: str, before: int, behind: int) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.errors import SqlError
 
 PICTURES_MAX = 64
@@ -55,6 +56,7 @@ def _split(text: str) -> list[tuple[str, str]]:
     at = 0
     is_quoted = False
     while at < len(text):
+        interrupts.check()
         character = text[at]
         if character == '"':
             is_quoted = not is_quoted
@@ -137,7 +139,7 @@ def picture(text: str) -> Picture:
     """What a picture says; raises 42601 for one that makes no sense."""
     parts = _split(text)
     reader = _Reader()
-    for pattern, _ in parts:
+    for pattern, _ in interrupts.checked(parts):
         if pattern:
             reader.read(pattern.upper())
     return Picture(

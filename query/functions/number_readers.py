@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from query.context import interrupts
 from query.errors import unsupported
 from query.functions.library import Library
 from query.functions.number_pictures import DIGITS, Picture, picture
@@ -37,7 +38,7 @@ class Reader:
         return self.text[self.at : self.at + 1]
 
     def read(self) -> str:
-        for pattern, character in self.shown.parts:
+        for pattern, character in interrupts.checked(self.shown.parts):
             if self.at >= len(self.text):
                 break
             if character:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Context, Decimal
 from functools import lru_cache
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.floats import Float
 from query.functions.integers import bounded, division_by_zero, out_of_range
@@ -27,6 +28,9 @@ SIGNIFICANT_DIGITS_MIN = 16
 
 DISPLAY_SCALE_MAX = 1000
 """More digits behind the point are computed for nobody who hasn't asked for them."""
+
+BRIEF_DIGITS = 5000
+"""Arithmetic on `int` has no safe points, so larger numbers leave the event loop."""
 
 ONE = Decimal(1)
 
@@ -100,10 +104,16 @@ def quotient(first: Decimal, second: Decimal, scale: int) -> Decimal:
     return rounded(cut(digits).divide(first, second), scale)
 
 
+def _scaled_integer(number: Decimal, scale: int) -> int:
+    if number.adjusted() + scale > BRIEF_DIGITS:
+        interrupts.give_way()
+    return int(number.scaleb(scale, EXACT))
+
+
 def root(number: Decimal, scale: int) -> Decimal:
     """The square root of a number that is not negative, rounded to a scale."""
     # One digit more, cut and not rounded, says on which side of the middle the root lies.
-    digits = math.isqrt(int(number.scaleb(2 * scale + 2, EXACT)))
+    digits = math.isqrt(_scaled_integer(number, 2 * scale + 2))
     return rounded(Decimal(digits).scaleb(-scale - 1, EXACT), scale)
 
 
@@ -290,7 +300,7 @@ def _divisor(first: Decimal, second: Decimal) -> Decimal:
     scale = max(scale_of(first), scale_of(second))
     if not (first.is_finite() and second.is_finite()):
         return NAN
-    one, other = (int(number.scaleb(scale, EXACT)) for number in (first, second))
+    one, other = (_scaled_integer(number, scale) for number in (first, second))
     return Decimal(math.gcd(one, other)).scaleb(-scale, EXACT)
 
 
@@ -314,6 +324,8 @@ def _factorial(number: int) -> str:
         raise SqlError("22003", "factorial of a negative number is undefined")
     if number > 32177:
         raise SqlError("22003", "value overflows numeric format")
+    if number * len(str(number)) > BRIEF_DIGITS:
+        interrupts.give_way()
     return printed(Decimal(math.factorial(number)))
 
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.functions.texts import lower
@@ -19,6 +20,10 @@ LIBRARY = Library()
 
 PATTERNS_MAX = 256
 """Kept as compiled."""
+
+BRIEF_CHARACTERS = 2000
+BRIEF_COMPARISONS = 2_000_000
+"""`re` has no safe points, so a longer pattern or a larger search leaves the event loop."""
 
 
 def is_complete(pattern: str) -> bool:
@@ -29,9 +34,11 @@ def is_complete(pattern: str) -> bool:
 @lru_cache(PATTERNS_MAX)
 def compiled(pattern: str) -> re.Pattern[str]:
     """A LIKE pattern for Python; what stands between two percent signs is looked for once, and never given up again."""
+    if len(pattern) > BRIEF_CHARACTERS:
+        interrupts.give_way()
     pieces = [""]
     characters = iter(pattern)
-    for character in characters:
+    for character in interrupts.checked(characters):
         if character == "%":
             pieces.append("")
         elif character == "_":
@@ -41,16 +48,19 @@ def compiled(pattern: str) -> re.Pattern[str]:
     first, *others = pieces
     if not others:
         return re.compile(first + r"\Z", re.DOTALL)
-    middle = "".join(f"(?>.*?{piece})" for piece in others[:-1] if piece)
+    middle = "".join(f"(?>.*?{piece})" for piece in interrupts.checked(others[:-1]) if piece)
     return re.compile(f"{first}{middle}.*{others[-1]}\\Z", re.DOTALL)
 
 
 def like(text: str, pattern: str) -> int:
+    if len(text) * len(pattern) > BRIEF_COMPARISONS:
+        interrupts.give_way()
     if is_complete(pattern):
         return int(compiled(pattern).match(text) is not None)
     # PostgreSQL raises it only for a text that has anything left when the backslash is reached.
     before = pattern[:-1]
     while before.endswith("%") and is_complete(before[:-1]):
+        interrupts.check()
         before = before[:-1]
     if compiled(before + "_%").match(text) is not None:
         raise SqlError("22025", "LIKE pattern must not end with escape character")
@@ -113,7 +123,7 @@ def with_backslashes(pattern: str, escape: str) -> str:
         return pattern
     found = []
     characters = iter(pattern)
-    for character in characters:
+    for character in interrupts.checked(characters):
         if escape and character == escape:
             found.append("\\" + next(characters, ""))
         else:
@@ -136,7 +146,7 @@ def similar_to_regex(pattern: str, escape: str = "\\") -> str:
     found = ["^(?:"]
     parts = 0  # that are cut out, between escaped quotes
     is_escaped = in_brackets = False
-    for character in pattern:
+    for character in interrupts.checked(pattern):
         if is_escaped:
             if character == '"' and not in_brackets:
                 parts += 1

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.floats import stored
 from query.functions.intervals import interval_times
@@ -32,7 +33,7 @@ class _Ordered:
 
     def step(self, asked: Value, value: Value) -> None:
         if asked != self.asked or not self.values:
-            for fraction in unpack(asked)[1] if self.is_array and asked is not None else [asked]:
+            for fraction in interrupts.checked(unpack(asked)[1] if self.is_array and asked is not None else [asked]):
                 if fraction is not None and not 0 <= float(fraction) <= 1:
                     raise SqlError("22003", f"percentile value {float(fraction):g} is not between 0 and 1")
             self.asked = asked
@@ -45,7 +46,10 @@ class _Ordered:
         if not self.is_array:
             return self.at(float(self.asked))
         dimensions, fractions = unpack(self.asked)
-        return pack(dimensions, [None if fraction is None else self.at(float(fraction)) for fraction in fractions])
+        return pack(
+            dimensions,
+            [None if fraction is None else self.at(float(fraction)) for fraction in interrupts.checked(fractions)],
+        )
 
     def at(self, fraction: float) -> Value:
         raise NotImplementedError

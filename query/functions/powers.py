@@ -13,6 +13,7 @@ import math
 from collections.abc import Callable
 from decimal import MAX_EMAX, MIN_EMIN, ROUND_HALF_EVEN, Context, Decimal
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.integers import division_by_zero
 from query.functions.library import Library, Scalar
@@ -37,8 +38,13 @@ EXPONENT_MAX = 6000
 TEN_PER_E = 0.434294481903252
 """log10(e): how many digits a power of e has for each one of the exponent."""
 
+BRIEF_PRECISION = 300
+"""`Decimal` has no safe points, so a result with more digits is computed off the event loop."""
+
 
 def _digits(count: int) -> Context:
+    if count > BRIEF_PRECISION:
+        interrupts.give_way()
     return Context(prec=max(count, 1) + 12, rounding=ROUND_HALF_EVEN, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 
 

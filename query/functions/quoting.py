@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from query import types
+from query.context import interrupts
 from query.context.settings import Moment
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
@@ -123,7 +124,7 @@ class _Formatted:
 
 def _pieces(template: str, arguments: _Formatted) -> Iterator[str]:
     end = 0
-    for match in _SPECIFIER.finditer(template):
+    for match in interrupts.checked(_SPECIFIER.finditer(template)):
         yield template[end : match.start()]
         end = match.end()
         number, minus, width, width_number, star, letter = match.groups()

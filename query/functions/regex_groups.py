@@ -14,6 +14,7 @@ from functools import lru_cache
 
 import re2
 
+from query.context import interrupts
 from query.errors import unsupported
 from query.functions.regex_parts import SHORTER, Kind, Part
 
@@ -44,7 +45,9 @@ EDGES = {
 def _digits(pattern: str, characters: str) -> str:
     """For each character 1 if it matches, or 0."""
     compiled = re2.compile(pattern.encode())
-    return "".join("1" if compiled.fullmatch(character.encode()) else "0" for character in characters)
+    return "".join(
+        "1" if compiled.fullmatch(character.encode()) else "0" for character in interrupts.checked(characters)
+    )
 
 
 _digit = lru_cache(4096)(_digits)
@@ -120,12 +123,13 @@ class Dissection:
         before = self.text[max(self.begin - 1, 0) : self.begin].decode("latin-1")
         after = self.text[self.end : self.end + 1].decode("latin-1")
         digits = bytearray(b"0") * (len(self.match) + 3)
-        for edge in EDGES[pattern].finditer(before + self.match + after):
+        for edge in interrupts.checked(EDGES[pattern].finditer(before + self.match + after)):
             digits[edge.start()] = ord("1")
         return bytes(digits[len(before) : len(before) + len(self.match) + 1])
 
     def _reach(self, part: Part, places: int, *, back: bool = False) -> int:
         """Where a part can end that begins at one of some places; or begin, if it ends there."""
+        interrupts.check()
         self._spend(self.step)
         if not places:
             return 0
@@ -154,6 +158,7 @@ class Dissection:
         singles = [inner for inner in part.parts if inner.width == 1] if part.kind is Kind.CHOICE else []
         new, count = places, least
         while new and count != most:
+            interrupts.check()
             new = self._reach(part, new, back=back) & ~places
             if singles and most is None:
                 new = self._stride(singles[0], 1, new, back=back) & ~places
@@ -165,6 +170,7 @@ class Dissection:
         """Any number of a part of one width: one of it, then two, then four."""
         begins = self._reach(part, (2 << len(self.match)) - 1, back=True)
         while further := ((places >> width) & begins if back else (places & begins) << width):
+            interrupts.check()
             self._spend(self.step)
             places |= further
             begins &= begins >> width
@@ -175,6 +181,7 @@ class Dissection:
 
     def _share(self, part: Part, begin: int, end: int) -> None:
         """Finds the groups in a part that is known to match from one place to another."""
+        interrupts.check()
         if not part.has_groups:
             return
         if part.kind is Kind.GROUP:
@@ -220,9 +227,11 @@ class Dissection:
         # Each round chooses for itself, whatever the quantifier prefers, and none is empty.
         rests = [self._repeat(inner, 0, None, 1 << end, back=True) if others is None else 1 << end]
         for _ in range(min(others or 0, end - begin)):
+            interrupts.check()
             self._spend(self.keeping)
             rests.append(self._repeat(inner, 0, 1, rests[-1], back=True))
         while True:
+            interrupts.check()
             ends = self._reach(inner, 1 << begin) & (rests[0] if others is None else rests.pop())
             middle = _preferred(inner, ends & ~(1 << begin))
             if middle == end:

@@ -11,6 +11,8 @@ from enum import Enum
 from functools import lru_cache
 from typing import NamedTuple
 
+from query.context import interrupts
+
 LONGER, SHORTER, BOTH = 1, 2, 3
 """Preferences, as bits; 0 is none."""
 
@@ -51,7 +53,7 @@ def single(pattern: str, width: int) -> Part:
 def _around(kind: Kind, parts: Sequence[Part], width: int | None, prefers: int = 0) -> Part:
     """What has no preference of its own has the first of its parts'."""
     preferences, has_groups = prefers, False
-    for part in parts:
+    for part in interrupts.checked(parts):
         prefers = prefers or part.prefers
         preferences |= part.preferences
         has_groups |= part.has_groups
@@ -75,7 +77,7 @@ def repetition(inner: Part, least: int, most: int | None, prefers: int) -> Part:
 
 
 def _sequence(parts: Sequence[Part]) -> Part:
-    widths = [part.width for part in parts if part.width is not None]
+    widths = [part.width for part in interrupts.checked(parts) if part.width is not None]
     return _around(Kind.SEQUENCE, parts, sum(widths) if len(widths) == len(parts) else None)
 
 
@@ -84,7 +86,7 @@ def branch(parts: Sequence[Part]) -> Part:
     found: list[Part] = []
     agreeing: list[Part] = []
     preferences = 0
-    for count, part in enumerate(parts, 1):
+    for count, part in enumerate(interrupts.checked(parts), 1):
         preferences |= part.preferences
         if not part.has_groups and preferences != BOTH:
             agreeing.append(part)
@@ -101,7 +103,7 @@ def branch(parts: Sequence[Part]) -> Part:
 def _links(part: Part) -> Iterator[Part]:
     """What follows one another, with parentheses left aside."""
     if part.kind in (Kind.SEQUENCE, Kind.GROUP):
-        for inner in part.parts:
+        for inner in interrupts.checked(part.parts):
             yield from _links(inner)
     else:
         yield part

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import re2
 
-from query.context.cpu_budget import give_way
+from query.context import interrupts
 from query.errors import unsupported
 from query.functions.regex_groups import ASCII, TOO_MUCH, Span
 from query.functions.regex_parts import Kind, Part
@@ -63,7 +63,7 @@ class Program:
         if self._states > STATES_MAX:
             raise invalid("regular expression is too complex")
         if self._states > BRIEF_STATES:
-            give_way()
+            interrupts.give_way()
         self._for_all: Any = None
         self._for_ascii = _compiled(CATEGORY.sub(lambda found: _of_ascii(found[0]), self._pattern), self._manner)
 
@@ -72,7 +72,7 @@ class Program:
         if (steps := (len(text) - start) * self._states) > BRIEF_STEPS:
             if steps > STEPS_MAX:
                 raise unsupported(TOO_MUCH)
-            give_way()
+            interrupts.give_way()
         if is_ascii or not self._classes:
             compiled = self._for_ascii
         elif self._classes <= BRIEF_CLASSES:
@@ -90,10 +90,11 @@ def _written_out(whole: Part) -> tuple[int, int]:
     states = classes = 0
     left = [(whole, 1)]
     while left:
+        interrupts.check()
         part, times = left.pop()
         states += times * (part.kind is not Kind.SEQUENCE)
         classes += times * ("\\p{" in part.pattern)
-        left += [(inner, times * (part.most or part.least or 1)) for inner in part.parts]
+        left += [(inner, times * (part.most or part.least or 1)) for inner in interrupts.checked(part.parts)]
     return states, classes
 
 
@@ -105,7 +106,7 @@ def _of_ascii(category: str) -> str:
 
 @lru_cache(LARGE_PROGRAMS_MAX)
 def _large(pattern: str, manner: Manner) -> Any:
-    give_way()
+    interrupts.give_way()
     try:
         return _compiled(pattern, manner, LARGE_BYTES_MAX)
     finally:

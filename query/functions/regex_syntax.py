@@ -10,6 +10,7 @@ Source: PostgreSQL 15, section 9.7.3 (POSIX regular expressions), and RE2's synt
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.functions import regex_parts
 from query.functions.regex_parts import LONGER, SHORTER, Part
@@ -43,7 +44,7 @@ def with_letters(flags: Flags, letters: str) -> Flags:
     """Flags changed by letters, the last of which counts."""
     case, literal, expanded = flags.ignores_case, flags.is_literal, flags.is_expanded
     newline, edges = flags.dot_has_newline, flags.edges_are_of_lines
-    for letter in letters:
+    for letter in interrupts.checked(letters):
         match letter:
             case "i" | "c":
                 case = letter == "i"
@@ -128,6 +129,7 @@ class Reader:
         """Up to a closing parenthesis or the end."""
         found = [self._branch()]
         while self.peek() == "|":
+            interrupts.check()
             self.take()
             found.append(self._branch())
         if len(found) == 1:
@@ -140,6 +142,7 @@ class Reader:
         parts = []
         written = []
         while self.at < len(self.text) and self.peek() not in ("|", ")"):
+            interrupts.check()
             if self._skipped():
                 continue
             start = self.at
@@ -214,7 +217,7 @@ class Reader:
     def _quantifier(self, atom: Part) -> tuple[str, Part]:
         """What follows an atom, and what it makes of it. A fixed number has no preference of its own."""
         while self.peek() != "(" and self._skipped():
-            pass
+            interrupts.check()
         character = self.peek()
         if character in QUANTIFIERS:
             found = self.take()
@@ -287,6 +290,7 @@ class Reader:
         length = {"u": 4, "U": 8, "x": 255}.get(letter, 0)
         digits = ""
         while len(digits) < length and self.peek() in HEX_DIGITS:
+            interrupts.check()
             digits += self.take()
         if not digits or (letter != "x" and len(digits) < length) or int(digits, 16) > 0x10FFFF:
             raise invalid("invalid escape \\ sequence")
@@ -300,6 +304,7 @@ class Reader:
             self.take()
         members: list[str] = []
         while self.peek() != "]" or not members:
+            interrupts.check()
             members.append(self._member())
         self.take()
         if is_negated and not self.flags.dot_has_newline:
@@ -358,7 +363,9 @@ def translate(text: str, flags: Flags) -> Translated:
             raise invalid("invalid embedded option")
         flags = with_letters(flags, letters)
     if flags.is_literal:
-        return Translated("".join(map(literal, text)), flags.ignores_case, 0, regex_parts.NOTHING, False)
+        return Translated(
+            "".join(map(literal, interrupts.checked(text))), flags.ignores_case, 0, regex_parts.NOTHING, False
+        )
     reader = Reader(text, flags)
     pattern, whole = reader.alternatives()
     is_simple = reader.is_simple and not (reader.has_word_edges or flags.ignores_case)

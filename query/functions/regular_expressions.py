@@ -11,8 +11,10 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 
+from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.functions.library import Library, Rows, Scalar
+from query.functions.patterns import BRIEF_CHARACTERS
 from query.functions.regex_groups import Dissection, Span
 from query.functions.regex_parts import SHORTER, has_fixed_groups, is_plain
 from query.functions.regex_programs import BRIEF_STEPS, Program
@@ -60,15 +62,20 @@ def test(pattern: str, letters: str = "") -> Expression:
 _RE2_ONLY = re.compile(r"\\x\{([0-9a-f]+)\}|\\z")
 
 
+def _for_python(found: re.Match[str]) -> str:
+    interrupts.check()
+    return f"\\U{int(found[1], 16):08x}" if found[1] else r"\Z"
+
+
 @lru_cache(EXPRESSIONS_MAX)
 def quick_test(pattern: str) -> re.Pattern[str] | None:
     """Python's own engine, which takes a tenth of the time, for expressions that cannot take long; None: others."""
     translated = translate(pattern, Flags())
     if not translated.is_simple or "\\p{" in translated.pattern:
         return None
-    return re.compile(
-        _RE2_ONLY.sub(lambda found: f"\\U{int(found[1], 16):08x}" if found[1] else r"\Z", translated.pattern)
-    )
+    if len(pattern) > BRIEF_CHARACTERS:
+        interrupts.give_way()
+    return re.compile(_RE2_ONLY.sub(_for_python, translated.pattern))
 
 
 @lru_cache(EXPRESSIONS_MAX)
@@ -98,6 +105,7 @@ def all_matches(expression: Expression, text: bytes, start: int = 0) -> Iterator
     """One after the other; an empty one is followed by the next character's."""
     is_ascii = text.isascii()
     while start <= len(text) and (spans := expression.search(text, start, is_ascii=is_ascii)) is not None:
+        interrupts.check()
         yield spans
         begin, end = spans[0]
         start = end if end > begin else _next_character(text, end)
@@ -200,7 +208,7 @@ def _expansion(replacement: str) -> Callable[[bytes, Sequence[Span]], bytes]:
     r"""What a match is replaced by: \1 to \9 are its groups, \& is all of it."""
     parts: list[int | bytes] = []
     characters = iter(replacement)
-    for character in characters:
+    for character in interrupts.checked(characters):
         following = next(characters, None) if character == "\\" else None
         if character != "\\":
             parts.append(character.encode())
@@ -213,7 +221,7 @@ def _expansion(replacement: str) -> Callable[[bytes, Sequence[Span]], bytes]:
 
     def expand(text: bytes, spans: Sequence[Span]) -> bytes:
         found = b""
-        for part in parts:
+        for part in interrupts.checked(parts):
             if isinstance(part, bytes):
                 found += part
             elif part < len(spans) and spans[part][0] >= 0:

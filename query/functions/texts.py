@@ -11,6 +11,7 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Callable, Iterator
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
 from query.values.texts import clipped, limited, single
@@ -58,7 +59,9 @@ def _each(change: Callable[[str], str]) -> Callable[[str], str]:
     def call(text: str) -> str:
         if text.isascii():
             return change(text)
-        return "".join(changed if len(changed := change(character)) == 1 else character for character in text)
+        return "".join(
+            changed if len(changed := change(character)) == 1 else character for character in interrupts.checked(text)
+        )
 
     return call
 
@@ -80,7 +83,7 @@ def initcap(text: str) -> str:
     """The first letter of each word in upper case, the others in lower; words are letters and digits."""
     found = []
     inside = False
-    for character in text:
+    for character in interrupts.checked(text):
         found.append(lower(character) if inside else upper(character))
         inside = character.isalnum()
     return "".join(found)
@@ -204,7 +207,7 @@ def rpad(text: str, length: int, fill: str = " ") -> str:
 def translate(text: str, old: str, new: str) -> str:
     """Each of some characters replaced by the one at its place in another text; those that have none go."""
     table: dict[int, str | None] = {}
-    for place, character in enumerate(old):
+    for place, character in enumerate(interrupts.checked(old)):
         table.setdefault(ord(character), new[place] if place < len(new) else None)
     return text.translate(table)
 

@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 
+from query.context import interrupts
 from query.context.parameter_values import parameters
 from query.context.settings import Moment
 from query.errors import SqlError, unsupported
@@ -36,7 +37,7 @@ def _words(text: str) -> list[list[str]]:
     """List the trigrams of each word, in order."""
     if len(text) > LENGTH_MAX:
         raise SqlError("54000", f"a text of {len(text)} characters exceeds the limit of {LENGTH_MAX} for trigrams")
-    padded = (f"  {folded_case(word)} " for word in _WORD.findall(text))
+    padded = (f"  {folded_case(word)} " for word in interrupts.checked(_WORD.findall(text)))
     return [[word[at : at + 3] for at in range(len(word) - 2)] for word in padded]
 
 
@@ -109,6 +110,7 @@ def word_similarity(first: str, second: str, *, is_strict: bool = False) -> floa
         return 0.0
     extent, best = _Extent(wanted, trigrams, starts if is_strict else None), 0.0
     for place in range(0 if is_strict else matches[0], len(trigrams)):
+        interrupts.check()
         extent.extend(place)
         if place + 1 in starts if is_strict else trigrams[place] in wanted:
             best = max(best, extent.shorten(place))
@@ -165,5 +167,12 @@ def _three_bytes(trigram: str) -> bytes:
 
 @LIBRARY.scalar("trgm_show")
 def show_trgm(text: str) -> bytes:
-    stored = sorted(set(map(_three_bytes, _distinct(text))), key=lambda each: struct.unpack("3b", each))
-    return listed([each.decode() if each.replace(b" ", b"0").isalnum() else f"0x{each.hex()}" for each in stored])
+    stored = sorted(
+        set(map(_three_bytes, interrupts.checked(_distinct(text)))), key=lambda each: struct.unpack("3b", each)
+    )
+    return listed(
+        [
+            each.decode() if each.replace(b" ", b"0").isalnum() else f"0x{each.hex()}"
+            for each in interrupts.checked(stored)
+        ]
+    )

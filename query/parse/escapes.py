@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 
+from query.context import interrupts
 from query.errors import SqlError
 
 _ESCAPE = re.compile(
@@ -36,6 +37,7 @@ def with_escapes(raw: str) -> str:
 
 
 def _escaped(found: re.Match[bytes]) -> bytes:
+    interrupts.check()
     octal, byte, letters, plain = found.groups()
     if octal or byte:
         return bytes([int(octal, 8) & 0xFF if octal else int(byte, 16)])
@@ -68,6 +70,7 @@ def with_letters(raw: str, text: str, end: int) -> tuple[str, int]:
     one = rf"{sign}(?:\+[0-9a-fA-F]{{6}}|[0-9a-fA-F]{{4}})"
 
     def letters(found: re.Match[str]) -> str:
+        interrupts.check()
         if found[0] == 2 * escape:
             return escape
         if found[0] == escape:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NoReturn, TypeVar
 
+from query.context import interrupts
 from query.errors import SqlError, too_deep
 from query.parse.tokens import Kind, Token
 from query.parse.words import OF_FUNCTIONS, RESERVED
@@ -37,6 +38,7 @@ class Reader:
 
     def advance(self) -> Token:
         """Read the next one."""
+        interrupts.check()
         token = self.next
         if self._place + 1 < len(self._tokens):
             self._place += 1

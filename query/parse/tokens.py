@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from enum import Enum
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.errors import SqlError
 from query.parse.escapes import with_escapes, with_letters
 
@@ -81,6 +82,7 @@ def each_token(text: str) -> Iterator[Token]:
     """The same one by one: all of them take a hundred times the text's memory."""
     at = _begin(text, 0)
     while at < len(text):
+        interrupts.check()
         token = _token(text, at)
         yield token
         at = _begin(text, token.end)
@@ -90,6 +92,7 @@ def each_token(text: str) -> Iterator[Token]:
 def _begin(text: str, at: int) -> int:
     """Where the next token begins: behind blanks and comments."""
     while True:
+        interrupts.check()
         found = _SPACE.match(text, at)
         at = found.end() if found is not None else at
         if not text.startswith("/*", at):
@@ -100,6 +103,7 @@ def _begin(text: str, at: int) -> int:
 def _behind_comment(text: str, at: int) -> int:
     depth, end = 1, at + 2
     while depth:
+        interrupts.check()
         found = _COMMENT_MARK.search(text, end)
         if found is None:
             raise _unterminated("/* comment", text, at)
@@ -161,6 +165,7 @@ def _string(text: str, at: int, begin: int) -> Token:
     parts: list[str] = []
     going_on: re.Match[str] | None
     while True:
+        interrupts.check()
         found = pattern.match(text, begin)
         if found is None:
             raise _unterminated(
@@ -208,6 +213,7 @@ def in_standard_form(script: str) -> tuple[str, list[tuple[int, str]]]:
     parts, told = [], []
     at, kept = _begin(script, 0), 0
     while at < len(script):
+        interrupts.check()
         if script.startswith(("U&'", "u&'"), at):
             raise SqlError("0A000", "unsafe use of string constant with Unicode escapes", position=at + 1)
         found = _ESCAPED.match(script, at + 1) if script[at] == "'" else None

@@ -12,7 +12,6 @@ from query.backend import Standing
 from query.context.cursor import Cursor
 from query.context.function_context import Activity, LockRow
 from query.errors import SqlError
-from query.execution.turns import uninterrupted
 from query.locking.advisory.messages import Lock
 from query.prepared import Prepared, Row
 from query.session import advisory, setting, sizes
@@ -169,5 +168,4 @@ def _on_the_loop(act: Callable[[], None]) -> None:
     if in_trio_run():
         act()
     else:
-        with uninterrupted():
-            trio.from_thread.run_sync(act)
+        trio.from_thread.run_sync(act)

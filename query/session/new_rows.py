@@ -8,6 +8,7 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from query.catalog.definitions import Table
+from query.context import interrupts
 from query.defining.planned import Convert, Fill
 from query.execution.changed_rows import ChangedRow
 from query.execution.changing import Changing
@@ -40,7 +41,7 @@ async def converted(transaction: Transaction, step: Convert, into: Table, place:
         return replace(row, values=tuple(map(dict(zip(known, row.values or (), strict=True)).get, wanted)))
 
     def rows() -> list[ChangedRow]:
-        return find().rows if known == wanted else list(map(fitted, find().rows))
+        return find().rows if known == wanted else list(map(fitted, interrupts.checked(find().rows)))
 
     transaction.taken.clear()  # see `fill`
     while True:

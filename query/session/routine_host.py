@@ -10,7 +10,6 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, TypeVar
 
-import apsw
 import trio
 from outcome import Outcome, acapture
 
@@ -19,6 +18,7 @@ from query.bind.context import Context
 from query.bound.routine_calls import decode_shape
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ROW_TYPE, Function
+from query.context import interrupts
 from query.context.settings import Settings
 from query.emit.queries import Written
 from query.errors import SqlError, too_deep, unsupported
@@ -110,8 +110,7 @@ class RoutineHost:
     async def check(self) -> None:
         runner = self.state.tools.runner
         if self._inline_depth:
-            if runner.has_to_stop():
-                raise apsw.InterruptError("the statement was cancelled or timed out")
+            interrupts.check()
             if time.monotonic() > self._inline_ends and self.current and not self.current.journal.is_full:
                 raise NeedsSession
         elif time.monotonic() > self._turn_ends:

@@ -102,7 +102,7 @@ class SessionState:
         self.random = Chance()
         self.advisory: SessionLocks | None = None
         runner = Runner(connection.sqlite, shared.threads, shared.turns)
-        overlay = Overlay(connection.sqlite, runner.has_to_stop)
+        overlay = Overlay(connection.sqlite)
         connection.serve(shared.access, overlay, runner)
         values = self._sequence_values()
         self.tools = Tools(shared.access, connection, overlay, runner, self._row_locks(), values, shared.short_reads)

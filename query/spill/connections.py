@@ -18,6 +18,7 @@ from typing import Any
 import apsw
 
 from consensus.fsm.sealed_sqlite import connect_to_read
+from query.context import interrupts
 from query.spill.files import MIB, Spill, SpillFile
 
 RUN_BYTES = 4 * MIB
@@ -41,7 +42,7 @@ class Connections(apsw.VFS):
         """See `Access.connect`."""
         connection = connect_to_read(self._path, self._key, vfs=self._name)
         connection.pragma("cache_size", -(self._run_bytes // 1024))  # the sorter goes by main's
-        # `temp` never comes here: a write that is ended within Python takes its transaction with it (`whole_writes`).
+        # `temp` never comes here: a write that fails within Python takes its transaction with it.
         connection.pragma("cache_size", 2, schema="temp")  # for more, 20 pages are set aside at once
         connection.pragma("journal_mode", "memory", schema="temp")
         connection.pragma("cache_spill", False)
@@ -56,13 +57,16 @@ class Connections(apsw.VFS):
 
 
 class _File(SpillFile):
-    """As SQLite wants it. Nobody else has it and it outlives nothing: there are no locks, and nothing to sync.
+    """As SQLite wants it. Nobody else has it and it outlives nothing: there are no locks, and nothing to sync."""
 
-    `xSectorSize` and `xDeviceCharacteristics` are left to the library: what ends a statement within them is lost.
-    """
+    def xRead(self, count: int, offset: int) -> bytes:
+        interrupts.check()
+        return self.read(count, offset)
 
-    xRead = SpillFile.read
-    xWrite = SpillFile.write
+    def xWrite(self, payload: bytes, offset: int) -> None:
+        interrupts.check()
+        self.write(payload, offset)
+
     xClose = SpillFile.clear
 
     def xFileSize(self) -> int:

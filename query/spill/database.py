@@ -1,7 +1,7 @@
 """A temporary SQLite database on disk, for tables that outgrow memory.
 
-SQLite encrypts it with the store's cipher, under a random key that is never stored. No page passes through Python,
-where a write could be interrupted. The file loses its name before anything is written, and its journal is in memory.
+SQLite encrypts it with the store's cipher, under a random key that is never stored. No page passes through Python.
+The file loses its name before anything is written, and its journal is in memory.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class SpillDatabase:
         return SCHEMA in self._sqlite.db_names()
 
     def attach(self) -> None:
-        """Create the database if it is missing. The call can be repeated after an interruption."""
+        """Create the database if it is missing. The call can be repeated after a failure."""
         pragma = self._sqlite.pragma
         if not self.is_attached:
             # This lets the new database write out dirty pages, while `temp` still keeps all of its own in memory.

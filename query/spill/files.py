@@ -2,9 +2,6 @@
 
 Each has a key of its own, which is never written. A block is sealed by AES-GCM with the number of its write as the
 nonce. Those numbers stay in memory, so a block that was altered, moved or put back is an error.
-
-A statement can be ended between any two steps of Python (`execution.turns`). So there is no sum to keep right: what is
-in use is what the files that are still there say.
 """
 
 from __future__ import annotations

@@ -223,7 +223,11 @@ def find(seen: Seen, type_: int, text: str) -> int | None:
     """What `to_regclass` and its like give: None if there is no such object."""
     if text == "-":
         return 0
-    return int(text) if text.isdigit() else REFERENCES[type_].find(seen, text)
+    if not (text.isascii() and text.isdigit()):
+        return REFERENCES[type_].find(seen, text)
+    if len(digits := text.lstrip("0") or "0") > 10 or int(digits) >= 2**32:
+        raise SqlError("22003", f'value "{text}" is out of range for type oid')
+    return int(digits)
 
 
 def read(seen: Seen, type_: int, text: str) -> int:

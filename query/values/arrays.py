@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from struct import Struct, error
 from typing import NoReturn
 
+from query.context import interrupts
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.types import ELEMENT_OF, Value
@@ -23,7 +24,6 @@ _LETTERS = re.compile(r"\\.|[^\\]", re.DOTALL)
 _SIMPLE = re.compile(r'\{([^"\\{}]+)\}')
 _QUOTED = re.compile(r'"((?:[^"\\]++|\\.)*)"', re.DOTALL)
 _NEEDS_QUOTES = re.compile(r'["\\{}, \t\n\r\f\v]')
-_ESCAPED = re.compile(r'(["\\])')
 
 
 class _Reader:
@@ -41,6 +41,7 @@ class _Reader:
 
     def peek(self) -> str:
         while self.at < len(self.text) and self.text[self.at] in _SPACES:
+            interrupts.check()
             self.at += 1
         if self.at == len(self.text):
             self.malformed("Unexpected end of input.")
@@ -70,6 +71,7 @@ class _Reader:
         """[1:3][0:1]= before the first brace."""
         found: list[tuple[int, int]] = []
         while match := _BOUNDS.match(self.text, self.at):
+            interrupts.check()
             first, last = match[1], match[2]
             if not first.lstrip("+-") or (last is not None and not last.lstrip("+-")):
                 self.malformed('"[" must introduce explicitly-specified array dimensions.')
@@ -97,6 +99,7 @@ class _Reader:
             self.at += 1
             return
         while True:
+            interrupts.check()
             letter = self.peek()
             if letter == "{":
                 if count and not nested:
@@ -129,7 +132,7 @@ class _Reader:
         if len(self.lengths) > depth + 1:
             self.malformed("Multidimensional arrays must have sub-arrays with matching dimensions.")
         if match := _QUOTED.match(self.text, self.at):
-            self.elements.append(re.sub(r"\\(.)", r"\1", match[1], flags=re.DOTALL))
+            self.elements.append("".join(re.split(r"\\(.)", match[1], flags=re.DOTALL)))
             self.at = match.end()
             return
         match = _UNQUOTED.match(self.text, self.at)
@@ -138,8 +141,9 @@ class _Reader:
         self.at = match.end()
         letters = _LETTERS.findall(match[0])
         while letters[-1] in _SPACES:
+            interrupts.check()
             letters.pop()
-        text = "".join(letter[-1] for letter in letters)
+        text = "".join(letter[-1] for letter in interrupts.checked(letters))
         self.elements.append(None if text.upper() == "NULL" and len(letters) == len(match[0].rstrip()) else text)
 
 
@@ -153,20 +157,22 @@ def array_codec(element: int, own: Codec | None = None) -> Codec:
     def read_text(text: str, typmod: int, settings: Settings) -> bytes:
         read = (own or codec_of(element)).read_text
         if simple := _SIMPLE.fullmatch(text):  # as most are: it takes a fifth of the time
-            items: Sequence[str | None] = [_plain(item) for item in simple[1].split(",")]
+            items: Sequence[str | None] = [_plain(item) for item in interrupts.checked(simple[1].split(","))]
             dimensions: Dimensions = [(1, len(items))]
         if not simple or "" in items:
             reader = _Reader(text)
             dimensions, items = reader.read(), reader.elements
         return pack(
             dimensions,
-            [None if item is None else read(item, typmod, settings) for item in items],
+            [None if item is None else read(item, typmod, settings) for item in interrupts.checked(items)],
         )
 
     def write_text(value: Value, typmod: int, settings: Settings) -> str:
         dimensions, elements = unpack(value)
         write = (own or codec_of(element)).write_text
-        texts = ["NULL" if item is None else quoted(write(item, typmod, settings)) for item in elements]
+        texts = [
+            "NULL" if item is None else quoted(write(item, typmod, settings)) for item in interrupts.checked(elements)
+        ]
         bounds = ""
         if any(lower != 1 for lower, _ in dimensions):
             bounds = "".join(f"[{lower}:{lower + length - 1}]" for lower, length in dimensions) + "="
@@ -180,7 +186,7 @@ def array_codec(element: int, own: Codec | None = None) -> Codec:
         write = (own or codec_of(element)).write_binary
         parts = [_HEADER.pack(len(dimensions), int(None in elements), element)]
         parts += [_PAIR.pack(length, lower) for lower, length in dimensions]
-        for item in elements:
+        for item in interrupts.checked(elements):
             if item is None:
                 parts.append(b"\xff\xff\xff\xff")
             else:
@@ -200,7 +206,7 @@ def quoted(text: str) -> str:
     """An element between the braces."""
     if text and text.upper() != "NULL" and not _NEEDS_QUOTES.search(text):
         return text
-    return '"' + _ESCAPED.sub(r"\\\1", text) + '"'
+    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def braced(
@@ -211,7 +217,8 @@ def braced(
         return opening + closing
     for length in reversed(lengths):
         texts = [
-            opening + comma.join(texts[start : start + length]) + closing for start in range(0, len(texts), length)
+            opening + comma.join(texts[start : start + length]) + closing
+            for start in interrupts.checked(range(0, len(texts), length))
         ]
     return texts[0]
 

@@ -14,6 +14,7 @@ from enum import Enum
 from typing import NoReturn
 
 from mesh.dataclass import dataclass
+from query.context import interrupts
 from query.errors import SqlError
 
 
@@ -175,6 +176,7 @@ def pieces(text: str, complaint: Complaint, *, length_max: int = 128) -> list[tu
     found: list[tuple[Look, str]] = []
     at = 0
     while at < len(text):
+        interrupts.check()
         if text[at] in _SPACE:
             at += 1
             continue

@@ -207,7 +207,7 @@ def _add_number(total: _Sum, text: str, unit: str, *, negative: bool) -> tuple[s
     return ("day" if unit == "hour" else unit), {unit}
 
 
-_DESIGNATED = re.compile(r"(-?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)([^\d.]?)", re.ASCII)
+_DESIGNATED = re.compile(r"(-?(?:\d++\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)([^\d.]?)", re.ASCII)
 _DATE_UNITS = {"Y": "year", "M": "month", "W": "week", "D": "day"}
 _TIME_UNITS = {"H": "hour", "M": "minute", "S": "second"}
 

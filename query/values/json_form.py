@@ -12,6 +12,7 @@ from functools import lru_cache
 from json.encoder import encode_basestring
 from typing import Any, NoReturn, TypeAlias
 
+from query.context import interrupts
 from query.errors import SqlError
 from query.values.numerics import parsed as parsed_number
 from query.values.numerics import printed
@@ -30,14 +31,21 @@ def _constant(word: str) -> NoReturn:
 
 def _in_order(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """The last of several members with the same key counts."""
+    interrupts.check()
     members = dict(pairs)
     if len(members) < 2:
         return members
-    return dict(sorted(members.items(), key=lambda member: (len(encoded := member[0].encode()), encoded)))
+    keys = sorted([(len(encoded := name.encode()), encoded, name) for name in interrupts.checked(members)])
+    return {name: members[name] for _, _, name in interrupts.checked(keys)}
+
+
+def _decimal(text: str) -> Decimal:
+    interrupts.check()
+    return parsed_number(text)
 
 
 def _reader(**kinds: Any) -> json.JSONDecoder:
-    return json.JSONDecoder(parse_float=parsed_number, parse_constant=_constant, **kinds)
+    return json.JSONDecoder(parse_float=_decimal, parse_constant=_constant, **kinds)
 
 
 _STORED = _reader()
@@ -133,12 +141,12 @@ def write(value: Json) -> str:
 def _pieces(value: Json) -> list[str]:
     if isinstance(value, dict):
         pieces = ["{"]
-        for name, member in value.items():
+        for name, member in interrupts.checked(value.items()):
             pieces += (encode_basestring(name), ": ", *_pieces(member), ", ")
         return [*pieces[: -1 if value else None], "}"]
     if isinstance(value, list):
         pieces = ["["]
-        for element in value:
+        for element in interrupts.checked(value):
             pieces += (*_pieces(element), ", ")
         return [*pieces[: -1 if value else None], "]"]
     return [scalar(value)]

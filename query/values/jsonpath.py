@@ -15,6 +15,7 @@ from typing import NoReturn
 
 from mesh.dataclass import dataclass
 from query import types
+from query.context import interrupts
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.types import Value
@@ -68,6 +69,7 @@ class _Parser:
 
     def next(self) -> str:
         """Go on; the token that was there."""
+        interrupts.check()
         token = self.token
         match = _TOKEN.match(self.text, self.at)
         if match is None:
@@ -333,6 +335,7 @@ def _head(node: Node) -> str:
 
 
 def _step(step: Node) -> str:
+    interrupts.check()
     match step.kind:
         case ".":
             return "." + encode_basestring(str(step.value))

@@ -11,6 +11,7 @@ from decimal import Decimal
 from struct import Struct
 
 from query import types
+from query.context import interrupts
 from query.types import ELEMENT_OF, Value
 from query.values.array_form import unpack
 from query.values.json_form import Json, parsed
@@ -92,11 +93,11 @@ def _json(value: Json) -> Iterator[bytes]:
         yield b"\x03" + decimal_key(Decimal(value))
     elif isinstance(value, list):
         yield b"\x05" + len(value).to_bytes(4, "big")
-        for element in value:
+        for element in interrupts.checked(value):
             yield from _json(element)
     else:
         yield b"\x06" + len(value).to_bytes(4, "big")
-        for name, member in value.items():
+        for name, member in interrupts.checked(value.items()):
             yield text_key(name)
             yield from _json(member)
 
@@ -107,7 +108,7 @@ def array_key(element: int) -> Key:
 
     def of_array(value: Value) -> bytes:
         dimensions, elements = unpack(value)
-        parts = [b"\x02" if item is None else b"\x01" + key(item) for item in elements]
+        parts = [b"\x02" if item is None else b"\x01" + key(item) for item in interrupts.checked(elements)]
         shape = [len(dimensions), *(length for _, length in dimensions), *(lower + 2**31 for lower, _ in dimensions)]
         return b"".join(parts) + b"\0" + b"".join(number.to_bytes(4, "big") for number in shape)
 
@@ -116,7 +117,7 @@ def array_key(element: int) -> Key:
 
 def vector_key(value: Value) -> bytes:
     """Of an array of numbers that always has one dimension."""
-    return b"".join(b"\x01" + whole_key(item) for item in unpack(value)[1]) + b"\0"
+    return b"".join(b"\x01" + whole_key(item) for item in interrupts.checked(unpack(value)[1])) + b"\0"
 
 
 def record_key(value: Value) -> bytes:

@@ -24,7 +24,7 @@ EXACT = Context(prec=2 * (WHOLE_DIGITS_MAX + SCALE_MAX), rounding=ROUND_HALF_UP,
 """Computes without losing a digit, whatever two numerics are added or multiplied."""
 
 NAN = Decimal("NaN")
-_NUMBER = re.compile(r"[ \t\n\v\f\r]*([+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE]([+-]?[0-9]+))?)[ \t\n\v\f\r]*")
+_NUMBER = re.compile(r"[ \t\n\v\f\r]*([+-]?(?:[0-9]++\.?[0-9]*|\.[0-9]+)(?:[eE]([+-]?[0-9]+))?)[ \t\n\v\f\r]*")
 _SPECIAL = re.compile(r"[ \t\n\v\f\r]*(?:(nan)|([+-]?)inf(?:inity)?)[ \t\n\v\f\r]*", re.IGNORECASE)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgpack
 
+from query.context import interrupts
 from query.types import ARRAY_OF, BPCHAR, Value
 from query.values import array_form
 
@@ -32,5 +33,5 @@ def unpack_bare(stored: Value) -> tuple[list[Field], list[Value]]:
 def _bare(value: Value, type_: int) -> Value:
     if type_ == ARRAY_OF[BPCHAR] and value is not None:
         dimensions, elements = array_form.unpack(value)
-        return array_form.pack(dimensions, [_bare(each, BPCHAR) for each in elements])
+        return array_form.pack(dimensions, [_bare(each, BPCHAR) for each in interrupts.checked(elements)])
     return value.rstrip(" ") if type_ == BPCHAR and isinstance(value, str) else value

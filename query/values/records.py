@@ -19,7 +19,6 @@ from query.values.codecs import Codec, codec_of
 from query.values.record_form import unpack
 
 _NEEDS_QUOTES = re.compile(r'["\\(), \t\n\r\f\v]')
-_DOUBLED = re.compile(r'(["\\])')
 
 
 def record_text(texts: Sequence[str | None]) -> str:
@@ -30,7 +29,7 @@ def record_text(texts: Sequence[str | None]) -> str:
 def _field(text: str) -> str:
     if text and not _NEEDS_QUOTES.search(text):
         return text
-    return '"' + _DOUBLED.sub(r"\1\1", text) + '"'
+    return '"' + text.replace("\\", "\\\\").replace('"', '""') + '"'
 
 
 def write_text(value: Value, _typmod: int, settings: Settings) -> str:

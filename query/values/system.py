@@ -10,6 +10,7 @@ from struct import Struct
 from typing import NoReturn
 
 from query import types
+from query.context import interrupts
 from query.context.settings import DEFAULT_SETTINGS, Settings
 from query.errors import SqlError
 from query.types import Value
@@ -29,7 +30,7 @@ def _vector(element: int) -> Codec:
     array = ARRAYS[types.ARRAY_OF[element]]
 
     def read(text: str, _typmod: int = -1, settings: Settings = DEFAULT_SETTINGS) -> bytes:
-        return listed([codec_of(element).read_text(item, -1, settings) for item in text.split()], 0)
+        return listed([codec_of(element).read_text(item, -1, settings) for item in interrupts.checked(text.split())], 0)
 
     def write(value: Value, _typmod: int = -1, _settings: Settings = DEFAULT_SETTINGS) -> str:
         return " ".join(map(str, unpack(value)[1]))

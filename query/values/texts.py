@@ -9,6 +9,7 @@ import re
 from contextlib import suppress
 
 from query import types
+from query.context import interrupts
 from query.context.settings import Settings
 from query.errors import SqlError, unsupported
 from query.types import Value
@@ -97,6 +98,7 @@ def read_bytea(text: str, _typmod: int = -1, _settings: object = None) -> bytes:
     found = bytearray()
     at = 0
     while at < len(text):
+        interrupts.check()
         match = _ESCAPES.match(text, at)
         if match is None:
             raise SqlError("22P02", "invalid input syntax for type bytea")
@@ -131,7 +133,10 @@ def write_bytea(value: Value, _typmod: int, settings: Settings) -> str:
 
 def escaped(value: bytes) -> str:
     """The older form: printable ASCII as it is, a backslash twice, all else as three octal digits."""
-    return "".join("\\\\" if byte == 0x5C else chr(byte) if 0x20 <= byte < 0x7F else f"\\{byte:03o}" for byte in value)
+    return "".join(
+        "\\\\" if byte == 0x5C else chr(byte) if 0x20 <= byte < 0x7F else f"\\{byte:03o}"
+        for byte in interrupts.checked(value)
+    )
 
 
 _UUID = re.compile(r"(\{)?((?:[0-9a-fA-F]{4}-?){7}[0-9a-fA-F]{4})(?(1)\})")

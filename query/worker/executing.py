@@ -307,7 +307,6 @@ async def _work(node: Line, statements: WorkLine, lease: Lease, holders: HolderC
             access.take(told)
 
     sessions = Sessions(access, long_plans=LONG_PLANS)
-    sessions.turns.watch()
     async with trio.open_nursery() as nursery:
         for task in (node.run, access.run, hear, statements.run):
             nursery.start_soon(task)

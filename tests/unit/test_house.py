@@ -22,6 +22,7 @@ LONGER_FILES: dict[str, str] = {
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
     "daemon/client.py": "the public API client",
     "query/bind/expressions.py": "binding each kind of expression",
+    "query/execution/rules.py": "checking unique and foreign keys",
     "storage/objects/service.py": "the operations on buckets and objects",
     "storage/replication/replicator.py": "sending chunks to their nodes, and serving them",
 }

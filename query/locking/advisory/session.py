@@ -21,7 +21,6 @@ from query.execution.holders import Holder
 from query.execution.locks import deadlock
 from query.execution.replay import MustWait
 from query.execution.runner import NeedsThread
-from query.execution.turns import uninterrupted
 from query.locking.advisory.messages import (
     BATCH,
     BUSY,
@@ -63,8 +62,7 @@ def on_the_loop(act: Callable[[], Awaitable[T]]) -> T:
     """Run a coroutine for a SQL function. A statement that runs on the event loop restarts in a thread first."""
     if in_trio_run():
         raise NeedsThread("it calls the lock manager")
-    with uninterrupted():
-        return trio.from_thread.run(act)
+    return trio.from_thread.run(act)
 
 
 class SessionLocks:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from query.errors import SqlError
-from query.execution.turns import uninterrupted
 from query.shards.messages import Holders
 from query.shards.pushdown import results
 from query.shards.pushdown.messages import (
@@ -108,10 +107,9 @@ class FragmentHolders:
 
     def close(self) -> None:
         """Cancel the fragments that are still running."""
-        with uninterrupted():
-            exchanges, self._exchanges = self._exchanges, []
-            for exchange in exchanges:
-                exchange.abandon()
+        exchanges, self._exchanges = self._exchanges, []
+        for exchange in exchanges:
+            exchange.abandon()
 
     def _has_room(self) -> bool:
         return sum(each.size_bytes for each in self._exchanges) <= results.RESULT_BYTES_MAX

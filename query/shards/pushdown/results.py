@@ -7,6 +7,7 @@ from io import BytesIO
 
 import msgpack
 
+from query.context import interrupts
 from query.prepared import Row
 from query.shards.pushdown.partial_aggregates import NotPushable
 
@@ -21,7 +22,7 @@ def too_large() -> NotPushable:
 def packed(rows: Iterable[Row]) -> bytes:
     """Pack the rows one after another. Raises `NotPushable` if they exceed the limit."""
     pack, result, limit = msgpack.Packer().pack, bytearray(), RESULT_BYTES_MAX
-    for row in rows:
+    for row in interrupts.checked(rows):
         result += pack(row)
         if len(result) > limit:
             raise too_large()

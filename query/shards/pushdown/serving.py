@@ -15,12 +15,12 @@ import apsw
 import msgpack
 
 from mesh.errors import FreecloudError
+from query.context import interrupts
 from query.context.settings import Moment, Settings
 from query.errors import SqlError
 from query.execution.connection import Connection
-from query.execution.runner import STEPS
 from query.execution.sqlite_errors import translated
-from query.execution.turns import Aside
+from query.execution.turns import lower_priority
 from query.shards.messages import Scope, Unusable
 from query.shards.pushdown.fragments import Fragment, decode_fragment
 from query.shards.pushdown.messages import (
@@ -62,18 +62,12 @@ class _Job:
 
     def __init__(self) -> None:
         self.outcome: Future[object] = Future()  # the packed rows, or the response that replaces them
-        self.aside = Aside()
-        self.expires = time.monotonic() + LEASE_S
+        self.deadline = interrupts.Deadline(time.monotonic() + LEASE_S)
         self.size_bytes = 0
-        self._is_stopped = False
-
-    def has_to_stop(self) -> bool:
-        return self._is_stopped or time.monotonic() > self.expires
 
     def stop(self) -> None:
-        self._is_stopped = True
         self.outcome.cancel()
-        self.aside.end()
+        self.deadline.expire()
 
 
 class FragmentServer:
@@ -111,7 +105,7 @@ class FragmentServer:
                 self._threads.submit(self._complete, new, request)
             if (job := self._jobs.get(request.id)) is None:
                 return _stopped()
-            job.expires = time.monotonic() + LEASE_S
+            job.deadline.at = time.monotonic() + LEASE_S
         if not wait([job.outcome], WAIT_S).done:
             return FragmentRunning()
         response: object = None
@@ -137,7 +131,7 @@ class FragmentServer:
             job.stop()
 
     def _drop_expired(self) -> None:
-        for key in [key for key, job in self._jobs.items() if job.has_to_stop()]:
+        for key in [key for key, job in self._jobs.items() if job.deadline.is_reached()]:
             self._drop(key)
 
     def _complete(self, job: _Job, request: RunFragment) -> None:
@@ -174,19 +168,15 @@ class FragmentServer:
             idle = self._idle.pop() if self._idle else None
         connection = idle or Connection(self._connect())
         connection.begin(partial(moment_of, request.session))
-        connection.has_to_stop = job.has_to_stop
+        interrupts.watch(connection.sqlite)
+        lower_priority()
         try:
             with self._valid_rows(connection.sqlite, request.scope, max(fragment.columns, default=0)) as stored:
                 run = partial(_rows, connection, fragment, _unmarked(stored, request.marks))
-                connection.sqlite.set_progress_handler(job.has_to_stop, STEPS)
-                try:
-                    rows = job.aside.run(partial(run, msgpack.unpackb(request.inputs)))
-                finally:
-                    connection.sqlite.set_progress_handler(None)
+                rows = interrupts.run_until(job.deadline, partial(run, msgpack.unpackb(request.inputs)))
         except BaseException:
             connection.sqlite.close(force=True)  # an interrupted fragment may have left a cursor open
             raise
-        connection.has_to_stop = lambda: False
         with self._lock:
             self._idle.append(connection)
         return rows

@@ -44,7 +44,7 @@ class ChangedRows:
                 self._count = 0
                 live = [column.number for column in table.columns if not column.dropped]
                 rows, source = self._selected(table, live, ()), self._source
-                self._copy = Copy(table, live, rows, 0, source.copies_bytes_max, source.has_to_stop)
+                self._copy = Copy(table, live, rows, 0, source.copies_bytes_max)
             if (copy := self._copy) is not None and copy.columns.issuperset(columns):
                 self._copy = None
                 found = copy.rows(columns, conditions, order="shard")

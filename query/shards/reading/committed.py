@@ -6,7 +6,7 @@ holds for a holder's file, and equally for rows that this session has read earli
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 
@@ -44,7 +44,6 @@ class Source:
 
     sqlite: apsw.Connection
     router: Router
-    has_to_stop: Callable[[], bool]
     copies_bytes_max: int
     remembered_bytes_max: int
 
@@ -144,9 +143,7 @@ class CommittedRows:
             return None
         self._copies = [each for each in self._copies if self._counts(snapshot, each.as_of)]
         rows, source = self._fetched(snapshot, columns, (), reads_all=True, with_shards=True), self._source
-        self._copies.append(
-            Copy(self.table, columns, rows, snapshot.index, source.copies_bytes_max, source.has_to_stop)
-        )
+        self._copies.append(Copy(self.table, columns, rows, snapshot.index, source.copies_bytes_max))
         spent.lookups, spent.seconds = 0, 0.0
         return self._copies[-1]
 

@@ -7,12 +7,13 @@ copy, and then makes one, which is never more than twice the cost of the better 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from weakref import WeakSet
 
 import apsw
 
 from query.catalog.definitions import Table
+from query.context import interrupts
 from query.errors import SqlError
 from query.limits import Limit
 from query.shards.reading.pruning import EQUALITIES, Condition
@@ -24,8 +25,6 @@ from query.store.columns import stored_type
 
 ROW_S = 3e-6
 """The approximate time to fetch one row and add it to a copy."""
-
-STEPS = 5000
 
 _copies: WeakSet[Copy] = WeakSet()
 _lock = threading.Lock()
@@ -54,22 +53,14 @@ class Copy:
         CopyTooLarge: The limit is exceeded.
     """
 
-    def __init__(
-        self,
-        table: Table,
-        columns: Sequence[int],
-        rows: Iterable[Batch],
-        as_of: int,
-        bytes_max: int,
-        has_to_stop: Callable[[], bool],
-    ) -> None:
+    def __init__(self, table: Table, columns: Sequence[int], rows: Iterable[Batch], as_of: int, bytes_max: int) -> None:
         self.columns, self.as_of, self.size_bytes = frozenset(columns), as_of, 0
         self._table, self._bytes_max = table, bytes_max
         self._indexed: set[str] = {"", "_id"}
         self._sqlite = apsw.Connection(":memory:")
         self._sqlite.pragma("temp_store", "memory")
         self._sqlite.pragma("journal_mode", "off")
-        self._sqlite.set_progress_handler(has_to_stop, STEPS)
+        interrupts.watch(self._sqlite)
         equal_values.provide(self._sqlite)
         defined = "".join(f", c{number} {stored_type(table.columns[number - 1])}" for number in columns)
         self._sqlite.execute(f"CREATE TABLE copy (_id INTEGER PRIMARY KEY, shard ANY, _stamp ANY{defined}) STRICT")

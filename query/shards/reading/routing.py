@@ -18,7 +18,6 @@ from queue import Empty, SimpleQueue
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from query.errors import SqlError, SqlUnavailable
-from query.execution.turns import uninterrupted
 from query.shards.messages import Holders, Scope, Unusable
 from query.shards.reading.errors import SnapshotTooOld
 from query.shards.shard_map import INSTANCE_PREFIX
@@ -160,15 +159,10 @@ class Call:
         self._is_complete = False
         self._gives_up: float | None = None
         self._pause_s = self._resumes = 0.0
-        with uninterrupted():
-            self._attempt: _Attempt | None = _Attempt(self, shards, self._without)
+        self._attempt: _Attempt | None = _Attempt(self, shards, self._without)
 
     def advance(self) -> bool:
         """Act on the responses so far, and return whether `answers` is complete."""
-        with uninterrupted():
-            return self._advance()
-
-    def _advance(self) -> bool:
         if self._is_complete:
             return True
         if self._attempt is None:

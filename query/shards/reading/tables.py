@@ -19,6 +19,7 @@ import apsw
 
 from query.access import Access
 from query.catalog.definitions import ShardedTable, Table
+from query.context import interrupts
 from query.execution.runner import Runner
 from query.execution.whole_writes import WholeWrites
 from query.shards.reading.changed import ChangedRows
@@ -48,18 +49,18 @@ class ShardedReads:
 
     def __init__(self, sqlite: apsw.Connection, access: Access, overlay: Overlay, runner: Runner) -> None:
         self.access = access
-        self.router = Router(access.holders, self._check, self._newest)
+        self.router = Router(access.holders, interrupts.check, self._newest)
         self.wants_whole_rows = False
         """The running statement writes or locks, so it needs images, and looks rows up in many SQLite statements."""
         self.cursors: WeakSet[object] = WeakSet()
         self._sqlite, self._overlay, self._runner = sqlite, overlay, runner
-        self._writes = WholeWrites(sqlite, runner.has_to_stop)
+        self._writes = WholeWrites(sqlite)
         sort_bytes = access.spill.limits.sort_bytes
-        self._source = Source(sqlite, self.router, runner.has_to_stop, COPIES_PER_SORT * sort_bytes, sort_bytes // 2)
+        self._source = Source(sqlite, self.router, COPIES_PER_SORT * sort_bytes, sort_bytes // 2)
         self._catalog = overlay.stored
         self._committed: dict[int, CommittedRows] = {}
         self._changed: dict[int, ChangedRows] = {}
-        self._declared: dict[int, tuple[Table, int] | None] = {}  # with the rows then; None: it was interrupted
+        self._declared: dict[int, tuple[Table, int] | None] = {}  # with the rows then; None: it has failed
         self._virtual: dict[str, VirtualTable] = {}
         sqlite.create_module(MODULE, self, use_bestindex_object=True, read_only=True)  # type: ignore[arg-type]
 
@@ -201,10 +202,6 @@ class ShardedReads:
             del self._declared[oid]
 
     # --- for the router ---------------------------------------------------------------------------------------
-
-    def _check(self) -> None:
-        if self._runner.has_to_stop():
-            raise apsw.InterruptError("the statement was cancelled, or its time is up")
 
     def _newest(self, snapshot: TableSnapshot) -> TableSnapshot:
         """Return the node's newest snapshot if the table has not changed since this one, else only its locations."""

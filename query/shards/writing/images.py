@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
+from query.context import interrupts
 from query.execution.connection import Connection, Row
 from query.execution.pieces import ChangedRows, packed_lists
 from query.shards.writing.prefetching import ID
@@ -32,7 +33,7 @@ class Images:
         """Keep the images of rows that a statement changes or locks, given as table, `_id` and stamp."""
         since = self._registration.begin()
         wanted: dict[int, list[int]] = {}
-        for table, number, stamp in rows:
+        for table, number, stamp in interrupts.checked(rows):
             if number > 0 and stamp <= since:
                 wanted.setdefault(table, []).append(number)
             elif number > 0:

@@ -1,118 +1,202 @@
-"""A statement that is interrupted at any point of its thread leaves no lock held and no snapshot open."""
+"""A statement that is stopped at any safe point restarts unnoticed or fails with 57014, and its session goes on."""
 
 from __future__ import annotations
 
 import gc
 import sys
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from math import inf
 from pathlib import Path
-from types import FrameType
 
 import apsw
 import pytest
 
-from query.execution.turns import Aside, uninterrupted
-from tests.unit.query.pushing import pair_at
+from query.context import interrupts
+from query.context.interrupts import CpuBudget, Deadline
+from query.errors import SqlError
+from query.execution.system_tables import SystemTable
+from query.session.session import SqlSession
+from query.session.sessions import Sessions
+from query.store.alone import Alone
+from tests.unit.query.clients import say
+
+SCHEMA = (
+    "CREATE TABLE clock AS SELECT 0 AS ticks",
+    "CREATE TABLE parent (id int PRIMARY KEY, n numeric, doc jsonb UNIQUE)",
+    "CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent ON DELETE CASCADE)",
+    "CREATE TABLE audited (id int PRIMARY KEY, name text)",
+    "CREATE TABLE spread (id int PRIMARY KEY, n int) WITH (shard_key = id)",
+    "INSERT INTO parent VALUES (1, 1.5, '[1.0]'), (2, 2.5, '[2]'), (3, 0, NULL)",
+    "INSERT INTO child VALUES (1, 1), (2, 2)",
+    "INSERT INTO spread SELECT g, g FROM generate_series(1, 5) g",
+    """CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$
+       BEGIN NEW.name := initcap(NEW.name); INSERT INTO child VALUES (NEW.id, 1); RETURN NEW; END $$""",
+    "CREATE TRIGGER audit BEFORE INSERT ON audited FOR EACH ROW EXECUTE FUNCTION audit()",
+    """CREATE FUNCTION guarded(k int) RETURNS text LANGUAGE plpgsql STABLE AS $$
+       BEGIN RETURN (SELECT md5(min(nspname)) FROM pg_namespace, child WHERE id = k);
+       EXCEPTION WHEN OTHERS THEN RETURN SQLERRM; END $$""",
+)
+
+STATEMENTS = {
+    "catalog": "SELECT nspname, pg_get_userbyid(nspowner) FROM pg_namespace ORDER BY 1",
+    "aggregates": "SELECT id % 2, sum(n), jsonb_agg(ARRAY[g]) FROM parent, generate_series(1, 2) g GROUP BY 1",
+    "window": "SELECT jsonb_agg(ARRAY[n]) OVER (ORDER BY id ROWS 1 PRECEDING), initcap(n::text) FROM parent LIMIT 2",
+    "error": "SELECT sum(1 / n) FROM parent",
+    "function": "SELECT guarded(id) FROM parent WHERE id = 1",
+    "trigger": "INSERT INTO audited VALUES (7, 'seven') RETURNING name",
+    "upsert": "INSERT INTO parent VALUES (9, 1, '[1]') ON CONFLICT (doc) DO UPDATE SET n = parent.n + 1 RETURNING n",
+    "cascade": "DELETE FROM parent WHERE id = 1 RETURNING id",
+    "many rows": "INSERT INTO child SELECT g, 1 FROM generate_series(101, 134) g",
+    "rewrite": "ALTER TABLE parent ALTER n TYPE float8",
+    "pushed down": "SELECT sum(n) FROM spread",
+    "streamed": "SELECT sum(n::float8) FROM spread WHERE pg_sleep(0) IS NOT NULL",
+    "sharded write": "UPDATE spread SET n = n + 1 WHERE id = 1 RETURNING n",
+}
+
+CONTENTS = "SELECT id, n::text FROM parent UNION ALL SELECT id, '' FROM child UNION ALL SELECT * FROM audited"
 
 
-class Interrupter:
-    """Replaces `Aside.run`, and ends each job at the first call or return where no earlier job was ended.
+class SafePoints:
+    """Replaces the clock of all deadlines: time is up at the chosen safe point, and at no other."""
 
-    These are the places where Python delivers an asynchronous exception.
-    """
+    def __init__(self) -> None:
+        self.passed: list[object] = []
+        self.chosen: int | None = None
+        self.stays_late = False
 
-    def __init__(self, aside: Aside) -> None:
-        self.has_interrupted = False
-        self.exposed_locks = 0
-        self.places: set[object] = set()
-        self._aside = aside
+    def is_reached(self, deadline: Deadline) -> bool:
+        if self.chosen is not None and deadline.at != -inf:
+            caller = sys._getframe(4)
+            self.passed.append((caller.f_code, caller.f_lineno))
+            if len(self.passed) == self.chosen or (self.stays_late and len(self.passed) > self.chosen > 0):
+                deadline.expire()
+        return deadline.at == -inf
 
-    def run(self, job: Callable[[], object]) -> object:
-        def watched() -> object:
-            sys.setprofile(self._on_event)
-            try:
-                return job()
-            finally:
-                sys.setprofile(None)
-
-        return Aside.run(self._aside, watched)
-
-    def _on_event(self, frame: FrameType, event: str, _argument: object) -> None:
-        if event not in ("call", "c_return") or self.has_interrupted or self._aside._lock.locked():
-            return
-        assert frame.f_back is not None
-        place = frame.f_code, frame.f_lasti, frame.f_back.f_code
-        if frame.f_code is threading.Condition.__enter__.__code__ and self._aside._thread:
-            self.exposed_locks += 1  # an interrupt here would hang the test
-        elif place not in self.places:
-            self.places.add(place)
-            self.has_interrupted = True
-            self._aside.end()
+    async def outcome(self, session: SqlSession, text: str, chosen: int) -> object:
+        self.passed, self.chosen = [], chosen
+        try:
+            return await say(session, text)
+        except SqlError as error:
+            return error.sqlstate
+        finally:
+            self.chosen = None
 
 
 @pytest.fixture
-def _no_garbage_collection() -> Iterator[None]:
-    gc.disable()
-    yield
+def points(monkeypatch: pytest.MonkeyPatch) -> Iterator[SafePoints]:
+    points = SafePoints()
+
+    class Forced(Deadline):
+        def __init__(self, *_: float) -> None:
+            Deadline.__init__(self, 0)
+
+        def is_reached(self) -> bool:
+            return points.is_reached(self)
+
+        def stops_sqlite(self) -> bool:
+            return self.is_reached()
+
+    class ForcedBudget(Forced, CpuBudget):
+        pass
+
+    monkeypatch.setattr(interrupts, "STEPS", 1)
+    monkeypatch.setattr(interrupts, "CpuBudget", ForcedBudget)
+    monkeypatch.setattr("query.execution.runner.CpuBudget", ForcedBudget)
+    monkeypatch.setattr("query.execution.runner.Deadline", Forced)
+    gc.disable()  # a collection would hide a cursor that was left open
+    yield points
     gc.enable()
 
 
-@pytest.mark.usefixtures("_no_garbage_collection")
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[Alone]:
+    with closing(Alone(tmp_path, holders=1)) as store:
+        yield store
+
+
+async def begin(store: Alone) -> SqlSession:
+    """Begin a session that has no plans, functions or virtual tables yet."""
+    return await Sessions(store).begin("freecloud", "freecloud", {})
+
+
+async def attempt(store: Alone, writer: SqlSession, points: SafePoints, text: str, level: str, chosen: int) -> object:
+    """Stop a statement, repeat it if it times out, and return its outcome and what the transaction sees afterwards."""
+    session = await begin(store)
+    for before in (f"BEGIN ISOLATION LEVEL {level}", "INSERT INTO child VALUES (3, 3)", "SAVEPOINT s"):
+        await say(session, before)
+    outcome = await points.outcome(session, text, chosen)
+    if outcome == "57014":
+        assert session.state.tools.runner.was_aside, "the end of a turn is no timeout"
+        await say(session, "ROLLBACK TO s")
+        outcome = await points.outcome(session, text, 0)
+    if isinstance(outcome, str):
+        await say(session, "ROLLBACK TO s")
+    contents = sorted(await say(session, CONTENTS))
+    await say(session, "ROLLBACK")
+    ticks = await say(writer, "UPDATE clock SET ticks = ticks + 1 RETURNING ticks")
+    assert await say(session, "SELECT max(ticks) FROM clock") == ticks, "the session has kept an old snapshot"
+    await session.close()
+    gc.collect(0)
+    return outcome, contents
+
+
+@pytest.mark.filterwarnings("error::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(
-    "query",
-    [
-        pytest.param("SELECT sum(n) FROM spread", id="pushed down"),
-        pytest.param("SELECT sum(n::float8) FROM spread", id="streamed"),
-        pytest.param("SELECT sum(n) FROM spread WHERE id = 1 AND pg_sleep(0.001) IS NOT NULL", id="sleeping"),
-    ],
+    "is_exhaustive",
+    [False, pytest.param(True, marks=(pytest.mark.soak, pytest.mark.deadline(1800)))],
+    ids=["lines", "all"],
 )
-async def test_an_interrupted_sharded_query_leaves_the_session_usable_and_current(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: str
+@pytest.mark.soak_except("catalog", "aggregates", "window", "function", "trigger", "many rows", "pushed", "streamed")
+@pytest.mark.parametrize("name", STATEMENTS)
+async def test_a_statement_survives_a_deadline_at_each_safe_point(
+    store: Alone, points: SafePoints, name: str, is_exhaustive: bool
 ) -> None:
-    async with pair_at(tmp_path, "id int PRIMARY KEY, n int", "shard_key = id", holders=1) as pair:
-        await pair.on_both("INSERT INTO {t} SELECT g, 0 FROM generate_series(1, 20) g")
-        pair.store.drain()
-        assert await pair.rows(query) == [(0,)]
-        writer = await pair.sessions.begin("freecloud", "freecloud", {})
-        aside = pair.session.state.tools.runner._aside
-        interrupter = Interrupter(aside)
-        while True:
-            interrupter.has_interrupted = False
-            with monkeypatch.context() as patch:
-                patch.setattr(aside, "run", interrupter.run)
-                outcome = await pair.outcome(query)
-            if not interrupter.has_interrupted:
-                break
-            assert outcome in ("57014", ([(20, -1)], [(0,)]), ([(701, -1)], [(0,)]))
-            count = len(interrupter.places)
-            await writer.execute(await writer.prepare(f"UPDATE whole SET n = {count} WHERE id = 1", ()), ())
-            await writer.finish()
-            assert await pair.rows("SELECT n FROM whole WHERE id = 1") == [(count,)]
-        await writer.close()
-        assert await pair.rows(query) == [(0,)]
-        assert len(interrupter.places) > 100
-        assert interrupter.exposed_locks == 0
+    """The short variant stops once at each source line that reaches a safe point."""
+    writer, text = await begin(store), STATEMENTS[name]
+    for definition in SCHEMA:
+        await say(writer, definition)
+    store.drain()
+    for level in ("READ COMMITTED", "REPEATABLE READ") if is_exhaustive else ("REPEATABLE READ",):
+        expected = await attempt(store, writer, points, text, level, 0)
+        assert await attempt(store, writer, points, text, level, 0) == expected  # the caches are warm from here on
+        by_line = {line: number for number, line in enumerate(points.passed, 1)}
+        assert len(by_line) > 5
+        for chosen in range(1, len(points.passed) + 1) if is_exhaustive else by_line.values():
+            points.stays_late = bool(chosen % 2) == (level == "READ COMMITTED")
+            assert await attempt(store, writer, points, text, level, chosen) == expected, (level, chosen)
+    await writer.close()
 
 
-def test_an_interrupt_waits_for_the_end_of_the_outermost_uninterrupted_block() -> None:
-    aside, steps = Aside(), []
+async def test_an_interrupt_that_sqlite_reports_as_a_plain_error_restarts_the_statement(
+    store: Alone, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SQLite turns an exception in `BestIndexObject` into the error "interrupted", and apsw may lose the original."""
+    choose = SystemTable.BestIndexObject
 
+    def stop_on_the_loop(table: SystemTable, index: apsw.IndexInfo) -> bool:
+        try:
+            interrupts.give_way()
+        except apsw.InterruptError:
+            raise apsw.SQLError("interrupted") from None
+        return choose(table, index)
+
+    monkeypatch.setattr(SystemTable, "BestIndexObject", stop_on_the_loop)
+    assert await say(await begin(store), "SELECT count(*) FROM pg_namespace WHERE nspname = 'public'") == [(1,)]
+
+
+def test_the_result_of_a_job_that_swallows_its_interrupt_is_discarded() -> None:
     def job() -> None:
-        with uninterrupted():
-            with uninterrupted():
-                aside.end()
-                steps.append("inner")
-            steps.append("outer")
-        steps.append("after")
+        with suppress(apsw.Error):
+            interrupts.check()
 
-    def run() -> None:
-        with pytest.raises(apsw.InterruptError):
-            aside.run(job)
-        with uninterrupted():
-            steps.append("no job")
+    with pytest.raises(apsw.InterruptError):
+        interrupts.run_until(Deadline(0), job)
 
-    thread = threading.Thread(target=run)
-    thread.start()
-    thread.join()
-    assert steps == ["inner", "outer", "no job"]
+
+async def test_the_error_of_an_aggregate_ends_the_statement_before_the_next_callback(store: Alone) -> None:
+    text = (
+        "SELECT (SELECT json_object_agg(nullif(g, 1), g) FROM generate_series(1, n) g), n FROM generate_series(1, 3) n"
+    )
+    with pytest.raises(SqlError, match="null"):
+        await say(await begin(store), text)

@@ -18,8 +18,7 @@ from tests.unit.query.worker_within import hand_over_all
 @pytest.fixture(autouse=True)
 def _sqlite_asks_at_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
     """It counts the steps of all times that a statement was executed, so even the shortest is asked now and then."""
-    monkeypatch.setattr("query.execution.runner.STEPS", 1)
-    monkeypatch.setattr("query.execution.whole_writes.STEPS", 1)
+    monkeypatch.setattr("query.context.interrupts.STEPS", 1)
 
 
 def cancel_amid_commits(monkeypatch: pytest.MonkeyPatch, session: SqlSession) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import CATALOG, Column, Key, Object, Table
+from query.context import interrupts
 from query.execution.changed_rows import ChangedRow
 from query.execution.overlay import IN_VAIN_MAX, Overlay
 from query.store.alone import Alone
@@ -127,16 +128,15 @@ def test_the_temporary_table_goes_when_the_table_is_another_one(tmp_path: Path) 
 
 
 def test_a_statement_that_is_ended_takes_neither_the_snapshot_with_it_nor_earlier_rows(tmp_path: Path) -> None:
-    world, is_over = World(tmp_path), False
-    world.sqlite.set_progress_handler(lambda: is_over, 100)
-    world.overlay = overlay = Overlay(world.sqlite, lambda: is_over)
+    world = World(tmp_path)
+    interrupts.watch(world.sqlite)
+    overlay = world.overlay
     world.sqlite.execute("BEGIN")
     world.write(1, (1, "changed"))
     world.seen()
-    version, is_over = overlay.version, True
+    version, rows = overlay.version, [ChangedRow(overlay.new_row(), 0, (each, "")) for each in range(10, 2000)]
     with pytest.raises(apsw.InterruptError):
-        overlay.write(TABLE, TABLE, [ChangedRow(overlay.new_row(), 0, (each, "")) for each in range(10, 2000)])
-    overlay.undo(version)
-    is_over = False
+        interrupts.run_until(interrupts.Deadline(0), lambda: overlay.write(TABLE, TABLE, rows))
+    interrupts.run_until(interrupts.Deadline(0), lambda: overlay.undo(version))
     assert world.sqlite.in_transaction
     assert world.seen() == world.told() == world.rows

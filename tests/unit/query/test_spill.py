@@ -150,7 +150,7 @@ async def test_the_views_of_many_changed_tables_stay_in_memory(tmp_path: Path) -
 
 async def test_a_write_that_must_not_be_ended_does_not_spill(tmp_path: Path) -> None:
     session = await short_of_memory(tmp_path, bytes_max=0)
-    writes = WholeWrites(session.state.connection.sqlite, lambda: False)
+    writes = WholeWrites(session.state.connection.sqlite)
     writes.run("CREATE TABLE main.x (t)")
     writes.run_all("INSERT INTO x VALUES (?)", [("secret" * 150,)] * COUNT)
     writes.run_sorting("CREATE INDEX i ON x (t)")

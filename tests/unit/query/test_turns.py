@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import os
-import signal
-import subprocess
-import sys
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
@@ -17,29 +13,18 @@ import pytest
 import trio
 
 from bench.sql_hostile import STATEMENTS
-from query.context.cpu_budget import NotBrief, call_briefly
+from query.context.interrupts import CpuBudget, NotBrief, call_briefly, run_until
 from query.errors import SqlError
 from query.execution.plans import understand
 from query.execution.runner import Runner, TakesLong
-from query.execution.sqlite_errors import translated
-from query.execution.turns import PASSES, Aside, Turns, spare_a_processor
+from query.execution.turns import PASSES, Turns, spare_a_processor
 from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.store.alone import Alone
 
-ROOT = Path(__file__).resolve().parents[3]
-
 LONG = "select regexp_count(repeat('a', 60000000), 'a')"
 """Many minutes in one call."""
-
-
-@pytest.fixture
-def alarm() -> Iterator[None]:
-    before = signal.getsignal(signal.SIGALRM)
-    yield
-    signal.signal(signal.SIGALRM, before)
-    signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
 
 
 async def ask(session: SqlSession, text: str) -> object:
@@ -47,10 +32,8 @@ async def ask(session: SqlSession, text: str) -> object:
     return (await execution.fetch(1))[0][0]
 
 
-@pytest.mark.usefixtures("alarm")
 async def test_a_function_that_takes_long_keeps_nobody_waiting_and_ends_in_time(tmp_path: Path) -> None:
     sessions = Sessions(Alone(tmp_path))
-    sessions.turns.watch()
     patient = await sessions.begin("freecloud", "freecloud", {})
     busy = await sessions.begin("freecloud", "freecloud", {})
     async with trio.open_nursery() as nursery:
@@ -77,38 +60,6 @@ async def ask_nothing(session: SqlSession, text: str) -> None:
     await session.execute(await session.prepare(text, ()), ())
 
 
-def test_nothing_is_ended_that_was_over_before() -> None:
-    turns, aside = Turns(), Aside()
-    assert turns.take(lambda: 1, 0.001) == 1
-    assert aside.run(lambda: 2) == 2
-    aside.end()
-    assert sum(range(10)) == 45
-
-
-class Stubborn:
-    """Takes its time when it is freed, and nobody hears what goes wrong then."""
-
-    def __del__(self) -> None:
-        while True:
-            pass
-
-
-@pytest.mark.usefixtures("alarm")
-def test_a_turn_ends_though_its_first_end_was_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "unraisablehook", lambda _: None)
-
-    def job() -> None:
-        Stubborn()
-        while True:
-            pass
-
-    turns = Turns()
-    turns.watch()
-    with pytest.raises(apsw.InterruptError):
-        turns.take(job, 0.001)
-    assert turns.take(lambda: 1, 1.0) == 1
-
-
 class Clocks:
     """They go on when they are told to."""
 
@@ -125,8 +76,7 @@ class Clocks:
 @pytest.fixture
 def clocks(monkeypatch: pytest.MonkeyPatch) -> Clocks:
     made = Clocks()
-    for module in ("runner", "turns"):
-        monkeypatch.setattr(f"query.execution.{module}.time", made)
+    monkeypatch.setattr("query.execution.runner.time", made)
     return made
 
 
@@ -186,32 +136,6 @@ async def test_a_statement_that_was_too_long_is_not_tried_on_the_loop_again_and_
     assert at[-2:] == [True, False]
 
 
-TRACED = """
-import sys
-from query.execution.turns import Aside
-
-aside = Aside()
-aside.begin()
-aside.run(lambda: None)
-aside.end()
-sys.settrace(lambda frame, event, argument: None)
-print("traced")
-"""
-
-
-def test_whoever_traces_or_profiles_a_session_gets_an_answer() -> None:
-    done = subprocess.run([sys.executable, "-c", TRACED], capture_output=True, text=True, timeout=60, cwd=ROOT)
-    assert done.stdout == "traced\n", done.stderr
-
-
-def test_what_has_ended_an_aggregate_is_told_though_sqlite_went_on() -> None:
-    def job() -> None:
-        raise SystemError("Column returned a result with an exception set") from apsw.InterruptError("its time is up")
-
-    with pytest.raises(apsw.InterruptError):
-        translated(job)
-
-
 def test_who_computes_for_long_leaves_one_processor_to_others_but_not_the_last() -> None:
     def left() -> int:
         spare_a_processor()
@@ -222,10 +146,8 @@ def test_who_computes_for_long_leaves_one_processor_to_others_but_not_the_last()
         assert [thread.submit(left).result() for _ in range(count)] == [*range(count - 1, 0, -1), 1]
 
 
-@pytest.mark.usefixtures("alarm")
 async def test_a_slow_call_of_constants_is_left_to_the_execution(tmp_path: Path) -> None:
     sessions = Sessions(Alone(tmp_path))
-    sessions.turns.watch()
     session = await sessions.begin("freecloud", "freecloud", {})
     assert await ask(session, r"select length(regexp_replace(repeat('ab', 5000), '(a|ab)(b?)', '\1.', 'g'))") == 15_000
     await ask_nothing(session, "set statement_timeout = '10s'")
@@ -256,34 +178,28 @@ async def test_what_doubles_with_each_level_is_refused_before_it_is_large(tmp_pa
         await ask(session, f"select {nested(20)} from (values (1), (1)) v (x)")
 
 
-@pytest.mark.usefixtures("alarm")
 async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
     def job() -> str:
         while threading.current_thread() is threading.main_thread():
             call_briefly(sum, (range(10_000),), 3600)
         return "aside"
 
-    turns = Turns()
-    turns.watch()
-    assert await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)) == "aside"
+    assert await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), Turns())) == "aside"
 
 
-@pytest.mark.usefixtures("alarm")
 @pytest.mark.parametrize(
     ("text", "pattern"),
     [("a" * 10_000, "(a*){100}"), ("a" * 10_000, "." * 100), ("é", r"\w{1,41}"), ("a", "a{0,200}" * 21)],
     ids=["search", "simple search", "classes", "states"],
 )
 def test_much_work_of_re2_is_not_begun_on_the_loop_for_nothing_would_end_it(text: str, pattern: str) -> None:
-    turns = Turns()
-    turns.watch()
-    assert turns.take(lambda: call_briefly(matches, ("é", r"\w+"), 3600), 3600) == 1
+    assert run_until(CpuBudget(3600), lambda: call_briefly(matches, ("é", r"\w+"), 3600)) == 1
     with pytest.raises(NotBrief):
         call_briefly(matches, (text, pattern), 3600)
     with pytest.raises(apsw.InterruptError):
-        turns.take(lambda: matches(text, pattern), 3600)
+        run_until(CpuBudget(3600), lambda: matches(text, pattern))
     with ThreadPoolExecutor(1) as thread:
-        assert turns.take(lambda: thread.submit(matches, text, pattern).result(), 3600) == 1
+        assert run_until(CpuBudget(3600), lambda: thread.submit(matches, text, pattern).result()) == 1
 
 
 @pytest.mark.parametrize(
@@ -294,3 +210,21 @@ def test_much_work_of_re2_is_not_begun_on_the_loop_for_nothing_would_end_it(text
 def test_too_much_work_of_re2_is_refused(text: str, pattern: str) -> None:
     with pytest.raises(SqlError, match=r"a regular expression.* not supported"):
         matches(text, pattern)
+
+
+@pytest.mark.parametrize(
+    "call",
+    ["factorial(2000)", "sqrt(1e6000)", "gcd(1e6000, 7)", "exp(900.0)", "repeat('é', 30000) ILIKE repeat('%a', 50)"],
+)
+async def test_a_long_library_call_leaves_the_loop_before_it_begins(tmp_path: Path, call: str) -> None:
+    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session.state.tools.runner.turn_s = 3600
+    assert await ask(session, f"select {call}") is not None
+    assert session.state.tools.runner.was_aside
+
+
+@pytest.mark.parametrize(("type_", "end"), [("numeric", "x"), ("float8", "x"), ("regclass", "")])
+async def test_a_million_digits_are_refused_without_backtracking(tmp_path: Path, type_: str, end: str) -> None:
+    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    with pytest.raises(SqlError, match=r"invalid input syntax|out of range"):
+        await ask(session, f"select (repeat('1', 1000000) || '{end}')::{type_}")

@@ -94,7 +94,7 @@ class ChangeBinder(ThroughViews):
         rows: BoundSource | None = None
         given: dict[int, Bound] = {}
         if written.source is not None and isinstance(written.source.body, tree.Values) and not written.source.order:
-            body = expanded_values(written.source.body, self.bind, scope)
+            body = expanded_values(written.source.body, self.bind_for_fields, scope)
             written = replace(written, source=replace(written.source, body=body))
             rows, given = self._values_to_insert(body, written, table, columns, scope)
         elif written.source is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.coercions import Coercions, located
+from query.bind.rows_compared import is_missing
 from query.bind.scope import Scope
 from query.bound.bound import Among, Bound, ColumnOf, Constant, Input, IsSame, Logic, RowOf
 from query.bound.bound_parts import within
@@ -30,7 +31,9 @@ class Equalities(Coercions):
         if isinstance(left, RowOf) and isinstance(right, RowOf):
             if len(left.items) != len(right.items):
                 raise SqlError("42601", "unequal number of entries in row expressions", position=at + 1)
-            pairs = zip(left.items, right.items, strict=True)
+            pairs = list(zip(left.items, right.items, strict=True))
+            if left.source or right.source:  # a missing row differs from a row of NULLs
+                pairs.append((is_missing(left), is_missing(right)))
             return Logic("and", tuple(self.same(one, other, at) for one, other in pairs))
         function, first, second = _equality(left.type, right.type, at)
         return IsSame(function, self.wanted(left, first, at), self.wanted(right, second, at))

@@ -17,7 +17,7 @@ from query.bind.extension_calls import operator_called
 from query.bind.folding import folded
 from query.bind.guesses import missing_column, missing_relation
 from query.bind.records import fields_are_null, fields_of, taken_apart
-from query.bind.rows_compared import rows_compared
+from query.bind.rows_compared import is_constructor, records_compared, rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound.bound import (
     Apply,
@@ -38,6 +38,7 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import refuse_swollen
 from query.bound.volatile import once
+from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
@@ -69,6 +70,7 @@ class Expressions(Equalities):
 
     def bind(self, found: tree.Expression, scope: Scope) -> Bound:
         """What an expression means here."""
+        interrupts.check()
         match found:
             case tree.Name():
                 value = self._name(found, scope)
@@ -178,7 +180,7 @@ class Expressions(Equalities):
         )
 
     def _field(self, found: tree.Field, scope: Scope) -> Bound:
-        operand = self.as_record(found.operand, scope) or self.bind(found.operand, scope)
+        operand = self.as_record(found.operand, scope) or self.bind_for_fields(found.operand, scope)
         known = fields_of(operand) or self._fields(found.operand, scope)
         if operand.type != RECORD:
             what = f"column notation .{found.name} applied to type {format_type(operand.type)}"
@@ -217,13 +219,11 @@ class Expressions(Equalities):
 
     def _operation(self, found: tree.Operation, scope: Scope) -> Bound:
         left = None if found.left is None else self.bind(found.left, scope)
-        if isinstance(left, RowOf) and isinstance(found.right, tree.SubQuery) and not found.right.exists:
+        if is_constructor(left) and isinstance(found.right, tree.SubQuery) and not found.right.exists:
             raise unsupported("comparing a row with a single-row subquery", position=found.right.at + 1)
         right = self.bind(found.right, scope)
         if isinstance(left, RowOf) and isinstance(right, RowOf):
-            if (left.source or right.source) and found.operator in ("=", "<>"):
-                return self._records_compared(found.operator, left, right, found.at)
-            return rows_compared(self.operate, found.operator, left.items, right.items, found.at)
+            return self._compared(found.operator, left, right, found.at)
         return self.operate(found.operator, left, right, found.at, found)
 
     def operator(self, name: str, left: int | None, right: int) -> Operator:
@@ -248,12 +248,13 @@ class Expressions(Equalities):
         assert operator.left is not None, "it stands between two"
         return self.wanted(left, operator.left, at)
 
-    def _records_compared(self, name: str, left: RowOf, right: RowOf, at: int) -> Bound:
-        """Whole rows of relations are values: NULL in one is as good as NULL in another, and only no row is unknown."""
-        same = self.same(left, right, at)
-        is_missing = Logic("or", (IsWhat(left, "null", negated=False), IsWhat(right, "null", negated=False)))
-        found = same if name == "=" else Logic("not", (same,))
-        return Choice(BOOL, ((is_missing, Constant(BOOL, None)),), found)
+    def _compared(self, name: str, left: Bound, right: Bound, at: int) -> Bound:
+        """Bind a comparison whose operands may be rows."""
+        if not (isinstance(left, RowOf) and isinstance(right, RowOf)):
+            return self.operate(name, left, right, at)
+        if is_constructor(left) and is_constructor(right):
+            return rows_compared(self.operate, name, left.items, right.items, at)
+        return records_compared(self.operate, self.same, name, left, right, at)
 
     def _test(self, found: tree.Test, scope: Scope) -> Bound:
         operand = self.bind(found.operand, scope)
@@ -274,7 +275,7 @@ class Expressions(Equalities):
 
         def within(least: Bound, most: Bound) -> Bound:
             return Logic(
-                "and", (self.operate(">=", operand, least, found.at), self.operate("<=", operand, most, found.at))
+                "and", (self._compared(">=", operand, least, found.at), self._compared("<=", operand, most, found.at))
             )
 
         inside = Logic("or", (within(low, high), within(high, low))) if found.symmetric else within(low, high)
@@ -290,19 +291,20 @@ class Expressions(Equalities):
         items = [self.bind(each, scope) for each in found.among]
         if not isinstance(operand, RowOf):
             return self.among(operand, items, scope, found.at)
-        pairs = [self._equal(operand, item, found.at) for item in items]
+        pairs = [self._compared("=", operand, item, found.at) for item in items]
         return pairs[0] if len(pairs) == 1 else Logic("or", tuple(pairs))
-
-    def _equal(self, left: Bound, right: Bound, at: int) -> Bound:
-        if isinstance(left, RowOf) and isinstance(right, RowOf):
-            return rows_compared(self.operate, "=", left.items, right.items, at)
-        return self.operate("=", left, right, at)
 
     def _items(self, written: tree.Expression, scope: Scope) -> Sequence[Bound]:
         """What stands in ROW(…): of `v.*` all columns, each by itself."""
-        value = self.bind(written, scope)
+        value = self.bind_for_fields(written, scope)
         is_whole = isinstance(written, tree.Name) and written.parts[-1] == "*"
         return value.items if is_whole and isinstance(value, RowOf) else (value,)
+
+    def bind_for_fields(self, found: tree.Expression, scope: Scope) -> Bound:
+        """Bind a value whose fields are wanted. `variable.*` has fields even if the variable is NULL."""
+        if isinstance(found, tree.Name) and found.parts[-1] == "*" and self.context.variables is not None:
+            return self.context.variables.name(found, scope, is_expanded=True) or self.bind(found, scope)
+        return self.bind(found, scope)
 
     def _quantified(self, found: tree.Quantified, scope: Scope) -> Bound:
         left = self.bind(found.left, scope)
@@ -328,7 +330,8 @@ class Expressions(Equalities):
     ) -> Bound:
         query = self.query(wanted, scope)
         source, columns = self.columns_of(query)
-        items = left.items if isinstance(left, RowOf) else (left,)
+        is_one_value = not is_constructor(left) and [column.type for column in columns] == [RECORD]
+        items = left.items if isinstance(left, RowOf) and not is_one_value else (left,)
         if len(items) != len(columns):
             few = "few" if len(columns) < len(items) else "many"
             raise SqlError("42601", f"subquery has too {few} columns", position=at + 1)

@@ -39,6 +39,7 @@ from query.bound.bound import (
     Sorting,
 )
 from query.bound.bound_parts import common_uses, within
+from query.context import interrupts
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.resolution.casts import Context as Occasion
@@ -55,6 +56,7 @@ class Binder(Sources, Grouping):
     """Whether results of the next query whose type nothing tells are texts; INSERT and UNION may know better."""
 
     def query(self, query: tree.Query, scope: Scope | None) -> BoundQuery:
+        interrupts.check()
         resolves, self.resolves_unknown = self.resolves_unknown, True  # whatever it is, queries within do it
         inner = Scope(outer=scope)
         common = self._common(query, inner) if query.common else ()
@@ -160,7 +162,10 @@ class Binder(Sources, Grouping):
 
     def _values(self, written: tree.Values, scope: Scope) -> BoundQuery:
         scope.clause = Clause("VALUES")
-        rows = [[self.bind(item, scope) for item in row] for row in expanded_values(written, self.bind, scope).rows]
+        rows = [
+            [self.bind(item, scope) for item in row]
+            for row in expanded_values(written, self.bind_for_fields, scope).rows
+        ]
         if len({len(row) for row in rows}) > 1:
             raise SqlError("42601", "VALUES lists must all be the same length", position=written.at + 1)
         columns, outputs = [], []
@@ -303,10 +308,9 @@ class Binder(Sources, Grouping):
                     outputs.append(replace(column.output, name=column.name))
                 continue
             if isinstance(each.expression, tree.Field) and each.expression.name == "*":
-                row = self.as_record(each.expression.operand, scope) or self.bind(each.expression.operand, scope)
-                if not isinstance(row, RowOf) and (
-                    known := fields_of(row) or self._fields(each.expression.operand, scope)
-                ):
+                operand = each.expression.operand
+                row = self.as_record(operand, scope) or self.bind_for_fields(operand, scope)
+                if not isinstance(row, RowOf) and (known := fields_of(row) or self._fields(operand, scope)):
                     row = taken_apart(row, known)
                 if not isinstance(row, RowOf):
                     raise unsupported("expanding this expression with .*", position=each.at + 1)

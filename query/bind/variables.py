@@ -57,15 +57,20 @@ class VariableBinder:
             raise SqlError("42P02", f"there is no parameter ${found.number}", position=found.at + 1)
         return self._use((f"${found.number}",), found.at, value)
 
-    def name(self, found: tree.Name, scope: Scope) -> Bound | None:
-        """Bind a name if it means a variable; raise 42702 if it may mean a column as well."""
+    def name(self, found: tree.Name, scope: Scope, *, is_expanded: bool = False) -> Bound | None:
+        """Bind a name if it means a variable; raise 42702 if it may mean a column as well.
+
+        Args:
+            is_expanded: `variable.*` stands for a list of fields, which even a NULL row has, and not for one value.
+        """
         if scope.clause.name in STORED_CLAUSES:
             return None
         is_column = _is_column(found, scope)
         if is_column and self._on_conflict == "use_column":
             return None
-        value = self._find(found.parts)
-        if value is None and found.parts[-1] == "*":
+        has_star = found.parts[-1] == "*"
+        value = self._find(found.parts) if is_expanded or not has_star else None
+        if value is None and has_star:
             value = self._find(found.parts[:-1])
         if value is None:
             return None
@@ -77,7 +82,7 @@ class VariableBinder:
 
     def relation(self, found: tree.Name, scope: Scope) -> Relation | None:
         """Return the fields of `variable.*` as the columns of a relation."""
-        row = self.name(found, scope)
+        row = self.name(found, scope, is_expanded=True)
         if not isinstance(row, RowOf):
             return None
         pairs = zip(row.names, row.items, strict=True)

@@ -13,7 +13,10 @@ from types import ModuleType
 from typing import Any
 
 RELEASED = "9701af0df39049877ba4f365546af05105291bdc"
-"""The released version, at feature level 12."""
+"""The first release, at feature level 12."""
+
+SECOND_RELEASE = "a037972864d20ee45ed888a8648d00dddac160d7"
+"""The second release, at feature level 21."""
 
 BEFORE_FILES = "cffb4766023f9848d8ee2846c6631d62030aabc1"
 """The last program that knows nothing of buckets."""

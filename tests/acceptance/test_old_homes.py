@@ -167,6 +167,13 @@ def check_files(node: Daemon, folder: Path) -> None:
         assert (folder / name).read_bytes() == content
 
 
+def check_site(node: Daemon) -> None:
+    wait_until("its site is built with its secret", lambda: node.get("site", "/any/page")[2] == b"hi\n")
+    site = node.client.get("/v1/apps/site")
+    assert [job["name"] for job in site["cron"]] == ["yearly"]
+    assert [run["state"] for run in site["runs"] if run["job"] != "yearly"] == ["succeeded"]
+
+
 def check_provider_records(state: LedgerState, me: str, fixture: Path) -> None:
     keepers = {"render": (me,), "vercel": ()} | ({REMOTE_ENTRY: (me,)} if has_s3(fixture) else {})
     assert {name: entry.keepers for name, entry in state.vault.entries.items()} == keepers
@@ -178,10 +185,10 @@ def check_provider_records(state: LedgerState, me: str, fixture: Path) -> None:
     assert {key: bool(site.url) for key, site in state.sites.records.items()} == {("shop", "vercel"): True}
 
 
-def check_providers(node: Daemon) -> None:
+def check_providers(node: Daemon, keeper: str = "") -> None:
     vault = open_with_passphrase(node.client, homes.PASSPHRASE)
     assert {name: vault.read(name).credential.token for name in set(vault.names()) - {REMOTE_ENTRY}} == homes.TOKENS
-    assert open_as_keeper(node.client, homes.key_seed()).read("render") == vault.read("render")
+    assert open_as_keeper(node.client, homes.key_seed(keeper)).read("render") == vault.read("render")
     (service,) = node.client.get("/v1/services")["services"]
     assert (service["name"], service["state"], service["source"]["image"]) == ("render", "connected", homes.IMAGE)
     assert node.client.get("/v1/nodes/render")["asleep"]
@@ -335,6 +342,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         assert list(Certificates(ledger, secrets).issued()) == [homes.SITE_DOMAIN]
         assert state.runs.of("site").release_run(1) is not None
     if has_dashboard(fixture):
+        assert homes.recorded_requests(home.root) >= 1  # a daemon deletes history that is two days old
         (sign_in,) = state.tokens.values()  # it has expired by now, so no daemon would accept it
         assert sign_in.secret_hash == key_hash(bytes(homes.BROWSER_KEY.verify_key), me.node_id, homes.BROWSER_ORIGIN)
     if has_hosted_node(fixture):
@@ -425,7 +433,7 @@ def test_the_index_of_chunks_is_used_as_it_is_and_says_what_a_scan_finds(home: H
     assert len(found[0]) >= 3
 
 
-@pytest.mark.soak_except("^level-1-cffb", f"^level-(12|{FEATURE_LEVEL})-", "^rekey-")
+@pytest.mark.soak_except(f"^level-{FEATURE_LEVEL}-")  # the releases have meshes of their own
 @pytest.mark.parametrize("fixture", FIXTURES, ids=short)
 def test_a_daemon_starts_on_it_and_has_everything(
     node: Daemon, home: Home, remote: S3Double | None, fixture: Path, tmp_path: Path
@@ -441,12 +449,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         assert ask(node, "SELECT nextval('kept_id_seq') > 2 AS later", "--csv") == "later\nt\n"
     wait_until("its app runs from the bundle that was kept", lambda: node.get("whereami")[0] == 200)
     if has_site(fixture):
-        wait_until("its site is built with its secret", lambda: node.get("site", "/any/page")[2] == b"hi\n")
-        site = node.client.get("/v1/apps/site")
-        assert [job["name"] for job in site["cron"]] == ["yearly"]
-        assert [run["state"] for run in site["runs"] if run["job"] != "yearly"] == ["succeeded"]
+        check_site(node)
     if has_dashboard(fixture):
-        assert homes.recorded_requests(home.root) >= 1
         assert node.client.get("/v1/nodes/n1")["api_url"] == f"https://{homes.API_NAME}"
     if has_hosted_node(fixture):
         box = node.client.get("/v1/nodes/box")

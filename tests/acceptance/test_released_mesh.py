@@ -1,10 +1,9 @@
-"""A three-node mesh that the released version filled keeps its data through an upgrade, and can then shard it."""
+"""A three-node mesh that the first release filled keeps its data through an upgrade, and can then shard it."""
 
 from __future__ import annotations
 
 import shutil
 import signal
-import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
@@ -41,9 +40,9 @@ def mesh() -> Iterator[Cluster]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def use_released_version(mesh: Cluster, folder: Path) -> None:
+def use_released_version(mesh: Cluster, folder: Path, commit: str = RELEASED) -> None:
     try:
-        mesh.environment = unpack(folder / "released", RELEASED)
+        mesh.environment = unpack(folder / "released", commit)
     except NoHistory as error:
         missing_data(str(error))
 
@@ -60,7 +59,7 @@ def upgrade(node: Daemon) -> None:
     """Restart the daemon on the current version. SIGTERM leaves its apps running."""
     node.signal_daemon(signal.SIGTERM)
     wait_until("the old daemon has exited", lambda: node.pid is None)
-    node.environment = {}
+    node.environment = {name: value for name, value in node.environment.items() if not name.startswith("PYTHON")}
     done = node.up()
     assert done.status == 0, done.err
 
@@ -89,6 +88,7 @@ def check_telemetry_and_autoscaling_are_refused(new: Daemon, old: Daemon, folder
     assert [app["name"] for app in old.client.get("/v1/apps")["apps"]] == ["whereami"]
 
 
+@pytest.mark.soak
 def test_a_rolling_upgrade_keeps_apps_rows_and_files_and_accepts_writes(mesh: Cluster, tmp_path: Path) -> None:
     use_released_version(mesh, tmp_path)
     mesh_homes.fill(mesh, tmp_path)
@@ -107,7 +107,7 @@ def test_a_rolling_upgrade_keeps_apps_rows_and_files_and_accepts_writes(mesh: Cl
             written[key] = key.encode() + homes.noise(20_000)
             put(writer, "files", key, written[key])
             ask(writer, "INSERT INTO steps VALUES ($1)", key)
-        mesh_homes.check(node, tmp_path)
+        mesh_homes.check(node)
         if node is nodes[-2]:
             check_only_whole_tables_work(node, nodes[-1])
             check_telemetry_and_autoscaling_are_refused(node, nodes[-1], tmp_path)
@@ -165,21 +165,10 @@ def hosts_of_whereami(node: Daemon) -> list[str]:
     return sorted(replica["node"] for replica in node.client.get("/v1/apps/whereami")["placed"])
 
 
-@pytest.mark.parametrize("fixture", sorted(mesh_homes.MESHES.glob("*.tar.xz")), ids=lambda path: path.name[:10])
-def test_the_stored_homes_of_a_released_mesh_open_whole_and_a_table_is_converted(
-    mesh: Cluster, fixture: Path, tmp_path: Path
-) -> None:
-    mesh_homes.give_keys(mesh.folder)
-    subprocess.run(["tar", "x", "--no-same-owner", "-f", fixture, "-C", mesh.folder], check=True)
-    mesh.nodes = [Daemon(name, mesh.folder / name) for name in mesh_homes.NAMES]
+def test_the_stored_homes_of_a_released_mesh_open_whole_and_a_table_is_converted(mesh: Cluster) -> None:
+    mesh_homes.restore(mesh, RELEASED)
     for node in mesh.nodes:
-        homes.claim(node.home)
-        done = node.up()
-        assert done.status == 0, done.err
-    mesh.leader()
-    mesh.wait_voters()
-    for node in mesh.nodes:
-        mesh_homes.check(node, tmp_path)
+        mesh_homes.check(node)
         assert not list((node.home / "lost+found").iterdir())
     homes.convert_kept(mesh.nodes)
     first, canary = mesh.nodes[0], "a-drained-row-is-encrypted"

@@ -219,8 +219,8 @@ def has_sql(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= SQL_LEVEL
 
 
-def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
-    """What the test expects to find."""
+def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Daemon] = ()) -> None:
+    """Store the data that the tests expect. `others` are the other trusted nodes of the mesh."""
 
     def do(*words: str, stdin: str = "") -> None:
         done = node.run(*words, stdin=stdin)
@@ -259,7 +259,7 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
     for statement in STATEMENTS if level >= SQL_LEVEL and kind == "level" else ():
         do("db", "query", statement)
     if level >= SHARDS_LEVEL and kind == "level":
-        use_shards(node, folder)
+        use_shards(node, folder, [node, *others])
     if level >= SQL_OBJECTS_LEVEL and kind == "level":
         use_sql_objects(node)
     if kind in ("buckets", "rekey"):
@@ -274,12 +274,12 @@ def fill(node: Daemon, kind: str, level: int, folder: Path) -> None:
         do("storage", "rekey")
 
 
-def use_shards(node: Daemon, folder: Path) -> None:
+def use_shards(node: Daemon, folder: Path, holders: Sequence[Daemon]) -> None:
     """Drain sharded tables, pin a named shard, and attach a database whose server is gone afterwards."""
     for statement in SHARDED:
         ask(node, statement)
-    wait_placed(node, [node])
-    node.client.post("/v1/db/shards/pin", {"name": "eu", "holders": [node.name]})
+    wait_placed(node, holders)
+    node.client.post("/v1/db/shards/pin", {"name": "eu", "holders": [holder.name for holder in holders]})
     (certificates := folder / "engine").mkdir()
     with engine_in(certificates) as engine:
         done = node.run("db", "attach", INSTANCE, "--database", stdin=engine.url())

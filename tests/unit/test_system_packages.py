@@ -65,11 +65,16 @@ def enabled(root: Path) -> list[str]:
 @pytest.mark.parametrize("interruption", [None, signal.SIGINT, signal.SIGTERM])
 def test_only_a_package_that_was_there_before_runs_its_service(interruption: int | None, tmp_path: Path) -> None:
     environment = prepare(tmp_path)
-    with subprocess.Popen(["sh", SCRIPT], env=environment, start_new_session=True) as script:
-        wait_until("the installation begins", (tmp_path / "begun").exists)
-        if interruption:
-            os.killpg(script.pid, interruption)
-        (tmp_path / "gate").write_text("go\n")
+    with (
+        (tmp_path / "gate").open("r+b", buffering=0) as gate,
+        subprocess.Popen(["sh", SCRIPT], env=environment, start_new_session=True) as script,
+    ):
+        try:
+            wait_until("the installation begins", (tmp_path / "begun").exists)
+            if interruption:
+                os.killpg(script.pid, interruption)
+        finally:
+            gate.write(b"go\n")
         assert script.wait(WAIT_S) == (130 if interruption else 0)
     assert (tmp_path / "started").read_text().split() == ["old"] * len(STARTERS)
     assert enabled(tmp_path) == ["S01old", "old.service"]

@@ -44,7 +44,13 @@ def add(options: argparse.Namespace) -> int:
     wanted = {"name": name, "kind": options.kind, "settings": _settings(options), "cap_bytes": size_bytes(options.cap)}
     planned: RemoteSettings = client.post(PATH, {**wanted, "dry_run": True})
     keepers = _keepers(client, options.keeper or [""])
-    login = _tested_login(options, planned, "nothing was stored")
+    credential = _credential(options, options.kind)
+    endpoint = new_login(options.kind, planned["settings"], planned["prefix"], credential).service_endpoint()
+    if endpoint != planned["endpoint"]:
+        output.note(f"using the endpoint {endpoint}, without the bucket's name")
+        wanted["settings"] = _settings(options) | {"endpoint": endpoint}
+        planned = client.post(PATH, {**wanted, "dry_run": True})
+    login = _tested_login(credential, planned, "nothing was stored")
     vault, entry = open_vault(options, client), planned["vault_entry"]
     client.post(PATH, {**wanted, "dry_run": True})  # another client may have taken the name during the prompts
     if revision := vault.revision(entry):  # an interrupted command left it
@@ -78,7 +84,7 @@ def rotate(options: argparse.Namespace) -> int:
     if old is not None and not login_in(old).is_for(remote["kind"], remote["settings"], remote["prefix"]):
         what, hint = f"vault entry {entry} is for another bucket", "remove the remote and add it again"
         raise RefusedError(what, hint=hint, code="remote.mismatch")
-    token = _tested_login(options, remote, "the stored credential is unchanged").encode()
+    token = _tested_login(_credential(options, remote["kind"]), remote, "the stored credential is unchanged").encode()
     is_same = old is not None and replace(login_in(old), prefix=remote["prefix"]).encode() == token
     issued_ms = old.issued_ms if old is not None and is_same else _now_ms()
     is_off = options.no_rotate or (old is not None and old.rotation == OFF)
@@ -129,8 +135,8 @@ def _keepers(client: Client, names: list[str]) -> list[str]:
     return keepers
 
 
-def _tested_login(options: argparse.Namespace, remote: RemoteSettings, otherwise: str) -> RemoteLogin:
-    login = new_login(remote["kind"], remote["settings"], remote["prefix"], _credential(options, remote["kind"]))
+def _tested_login(credential: dict[str, str], remote: RemoteSettings, otherwise: str) -> RemoteLogin:
+    login = new_login(remote["kind"], remote["settings"], remote["prefix"], credential)
     output.note(f"testing bucket {remote['bucket']} at {remote['endpoint']}")
     try:
         with login.open() as backend:
@@ -138,6 +144,8 @@ def _tested_login(options: argparse.Namespace, remote: RemoteSettings, otherwise
     except FreecloudError as error:
         error.hint = "; ".join(filter(None, (otherwise, error.hint)))
         raise
+    if backend.deletion_warning:
+        output.warn(backend.deletion_warning)
     return login
 
 

@@ -9,6 +9,7 @@ import argparse
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from cli import output
@@ -106,10 +107,18 @@ def _delete_chunks(login: RemoteLogin, name: str) -> int:
                 deleted += len(list(pool.map(backend.delete, map(login.key_of, chunks[start : start + BATCH]))))
                 if deleted < len(chunks) and start % (16 * BATCH) == 0:
                     progress.show(f"deleted {deleted} of {len(chunks)} chunks")
+            if not chunks:  # only a deletion shows whether the bucket has versions
+                backend.delete(login.key_of(bytes(32)))
+            hidden = login.hidden_keys(backend)
+            while not backend.deletion_warning and (keys := list(islice(hidden, BATCH))):
+                progress.show("deleting the old versions of deleted chunks")
+                list(pool.map(backend.delete, keys))
     except FreecloudError as error:
         command = f"freecloud storage remote remove {name}"
         error.hint = f"the mesh has stopped using the remote; finish with `{command} --delete-data` or --keep-data"
         raise
     finally:
         progress.end()
+    if backend.deletion_warning:
+        output.warn(backend.deletion_warning)
     return deleted

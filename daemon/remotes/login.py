@@ -41,6 +41,14 @@ class RemoteLogin:
     def open(self) -> Backend:
         return open_backend(self.kind, self.settings, self.credential)
 
+    def service_endpoint(self) -> str:
+        """Return the endpoint to store for the one that the user typed."""
+        if self.kind != "s3":
+            return self.settings["endpoint"]
+        from storage.backends.s3_endpoints import service_endpoint
+
+        return service_endpoint(self.settings, self.credential, self.prefix)
+
     def key_of(self, name: bytes) -> str:
         return f"{self.prefix}chunks/{name.hex()}"
 
@@ -52,6 +60,11 @@ class RemoteLogin:
                 raise too_many_objects()
             if entry.key.startswith(folder) and _CHUNK_KEY.fullmatch(entry.key, len(folder)):
                 yield bytes.fromhex(entry.key[len(folder) :]), entry.size
+
+    def hidden_keys(self, backend: Backend) -> Iterator[str]:
+        """List the keys of this mesh's deleted chunks that still have versions."""
+        folder = f"{self.prefix}chunks/"
+        return (key for key in backend.hidden(folder) if _CHUNK_KEY.fullmatch(key, len(folder)))
 
 
 def too_many_objects() -> BackendError:

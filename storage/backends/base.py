@@ -96,6 +96,9 @@ class Backend(ABC):
     A key is made of names separated by `/`. A name has ASCII letters, digits, `_`, `-` and `.`, but no leading `.`.
     """
 
+    deletion_warning = ""
+    """Set once the service has refused to free the space of a deleted object."""
+
     @abstractmethod
     def put(self, key: str, content: bytes) -> None:
         """Store an object, replacing any with that key. Return once the service has confirmed its digest."""
@@ -115,6 +118,10 @@ class Backend(ABC):
     @abstractmethod
     def close(self) -> None:
         """Close the connections."""
+
+    def hidden(self, prefix: str) -> Iterator[str]:
+        """Yield the keys of deleted objects that still have versions, once a `delete` has met versioning."""
+        return iter(())
 
     def probe(self, prefix: str = "") -> None:
         """Write, read, list and delete a small object below `prefix`, to show that the remote can be used."""

@@ -9,9 +9,10 @@ import hmac
 import re
 import ssl
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from urllib.parse import quote, unquote_plus, urlsplit
+from xml.etree.ElementTree import Element
 
 from storage.backends.base import (
     DELETING,
@@ -53,6 +54,9 @@ _CODES: dict[str, type[BackendError]] = {
 _FULL = re.compile(r"(?i)quota is reached|storage cap exceeded")  # Garage and Backblaze use the code AccessDenied
 _REGION = re.compile(r"[A-Za-z0-9_-]{1,63}")
 
+VERSION_PAGES_MAX = 100
+"""For the versions of one key."""
+
 
 class S3Backend(Backend):
     def __init__(
@@ -66,6 +70,7 @@ class S3Backend(Backend):
         self._bucket = f"{endpoint.path}/{quote(settings['bucket'])}"
         self._credential, self._region = credential, settings["region"]
         self._clock_offset_s = 0.0
+        self._is_versioned = False
         self.http = Transport(f"{endpoint.scheme}://{endpoint.netloc}", timeout_s, tls)
         self.http.hide(*credential.values())
 
@@ -92,9 +97,76 @@ class S3Backend(Backend):
 
     def delete(self, key: str) -> None:
         check_key(key)
-        reply = self.send(DELETING, "DELETE", f"/{key}", "", {})
-        if reply.status not in (200, 204) and error_fields(reply).get("Code") != "NoSuchKey":
-            raise self.error(DELETING, reply)
+        self.erase(DELETING, key)
+
+    def erase(self, what: str, key: str) -> None:
+        """Delete an object. A bucket with versioning only hides it behind a marker, so its versions are deleted too."""
+        if self._delete(what, key, "").headers.get("x-amz-delete-marker") == "true":
+            self._is_versioned = True  # some services report no marker when a deletion is repeated
+        if not self._is_versioned:
+            return
+        with self._unless_refused():
+            for _ in range(VERSION_PAGES_MAX):
+                versions, cursor = self._versions(what, key, "")
+                own = [each for name, each in versions if name == key]
+                if (marker := next(filter(_hides, own), None)) is None:
+                    return  # it never existed, or was written again meanwhile
+                older = [each for each in own if each is not marker]
+                for each in older:
+                    self._delete(what, key, each.findtext("VersionId") or "null")
+                if cursor != key or not older:  # the marker goes last, so that no old version reappears
+                    self._delete(what, key, marker.findtext("VersionId") or "null")
+                    return
+            raise BackendError(what, why=f"it has more than {VERSION_PAGES_MAX} pages of versions")
+
+    def hidden(self, prefix: str) -> Iterator[str]:
+        def page(cursor: str) -> Page:
+            versions, following = self._versions(LISTING, prefix, cursor)
+            return [Entry(key, 0) for key, each in versions if _hides(each)], following
+
+        if self._is_versioned:
+            with self._unless_refused():
+                yield from (each.key for each in self.http.pages(LISTING, prefix, page))
+
+    @contextmanager
+    def _unless_refused(self) -> Iterator[None]:
+        """Turn a lasting refusal into a warning, because the owner may protect the versions on purpose."""
+        try:
+            yield
+        except (RemoteUnreachable, Throttled):
+            raise
+        except BackendError as error:
+            self.deletion_warning = (
+                "deleted objects stay in the bucket as old versions, and take up space; add a lifecycle rule that "
+                f"expires noncurrent versions, or let the key list and delete versions ({error.why})"
+            )
+
+    def _delete(self, what: str, key: str, version_id: str) -> Reply:
+        reply = self.send(what, "DELETE", f"/{quote(key)}", encode_query({"versionId": version_id}), {})
+        if reply.status not in (200, 204) and error_fields(reply).get("Code") not in ("NoSuchKey", "NoSuchVersion"):
+            raise self.error(what, reply)
+        return reply
+
+    def _versions(self, what: str, prefix: str, after: str) -> tuple[Sequence[tuple[str, Element]], str]:
+        """Return a page of versions and delete markers with their keys, and its last key if more follow."""
+        query = {"encoding-type": "url", "key-marker": after, "max-keys": str(PAGE_ENTRIES), "prefix": prefix}
+        page, decode = self._listing(what, encode_query(query) + "&versions=", "ListVersionsResult")
+        found = [(decode(each.findtext("Key", "")), each) for each in page if each.tag in ("Version", "DeleteMarker")]
+        return found, max((key for key, _ in found), default="") if page.findtext("IsTruncated") == "true" else ""
+
+    def _listing(self, what: str, query: str, root: str) -> tuple[Element, Callable[[str], str]]:
+        """Return a listing's document, and the function that decodes its keys."""
+        reply = self.send(what, "GET", "", query, {})
+        if reply.status != 200:
+            error = self.error(what, reply)
+            if error_fields(reply).get("Code") == "NoSuchKey":
+                error.hint = "the endpoint must be the service's URL, without the bucket's name in its host or path"
+            raise BackendError(what, why=error.why) if reply.status == 501 else error  # no retry helps with a 501
+        try:
+            page = read_xml(reply.body, root)
+        except S3Error:
+            raise self.http.malformed(what) from None
+        return page, unquote_plus if page.findtext("EncodingType") == "url" else str
 
     def list(self, prefix: str) -> Iterator[Entry]:
         check_prefix(prefix)
@@ -105,14 +177,8 @@ class S3Backend(Backend):
 
     def page(self, what: str, prefix: str, cursor: str) -> Page:
         query = {"list-type": "2", "encoding-type": "url", "max-keys": str(PAGE_ENTRIES)}
-        reply = self.send(what, "GET", "", encode_query(query | {"prefix": prefix, "continuation-token": cursor}), {})
-        if reply.status != 200:
-            raise self.error(what, reply)
-        try:
-            page = read_xml(reply.body, "ListBucketResult")
-        except S3Error:
-            raise self.http.malformed(what) from None
-        decode = unquote_plus if page.findtext("EncodingType") == "url" else str
+        query |= {"prefix": prefix, "continuation-token": cursor}
+        page, decode = self._listing(what, encode_query(query), "ListBucketResult")
         with self.http.parsing(what):
             found = page.iterfind("Contents")
             entries = [Entry(decode(each.findtext("Key", "")), int(each.findtext("Size", ""))) for each in found]
@@ -172,6 +238,10 @@ class S3Backend(Backend):
         elif not code and reply.status in (400, 404, 405):
             hint = "check that the endpoint is the service's S3 API"
         return self.http.error(what, reply, said, kind, hint=hint)
+
+
+def _hides(version: Element) -> bool:
+    return version.tag == "DeleteMarker" and version.findtext("IsLatest") == "true"
 
 
 def error_fields(reply: Reply) -> dict[str, str]:

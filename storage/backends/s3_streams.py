@@ -63,10 +63,7 @@ class S3Streams:
 
     def __init__(self, settings: Mapping[str, str], credential: Mapping[str, str], ca_pem: str = "") -> None:
         settings, credential = check_settings("s3", settings), check_credential("s3", credential)
-        try:
-            tls = ssl.create_default_context(cadata=ca_pem) if ca_pem else None
-        except (ssl.SSLError, ValueError, TypeError):
-            raise UsageError("invalid CA bundle", why="it must hold certificates in PEM format") from None
+        tls = trusting(ca_pem)
         self._bucket = settings["bucket"]
         self._client = S3Backend(settings, credential, TIMEOUT_S, tls)
         self._slow_client = S3Backend(settings, credential, PART_TIMEOUT_S, tls)
@@ -116,7 +113,11 @@ class S3Streams:
         return reply.body
 
     def delete(self, key: str) -> None:
-        self.request(f"cannot delete {self.url(key)}", "DELETE", key, accept=("NoSuchKey",))
+        self._repeated(lambda: self._client.erase(f"cannot delete {self.url(key)}", check_object_key(key)))
+
+    @property
+    def deletion_warning(self) -> str:
+        return self._client.deletion_warning
 
     def list(self, prefix: str) -> Iterator[Entry]:
         """Yield the objects whose keys begin with `prefix`."""
@@ -265,6 +266,14 @@ class Upload:
         if "etag" not in reply.headers:
             raise BackendError(self._what, why="the service returned no ETag for a part")
         return reply.headers["etag"]
+
+
+def trusting(ca_pem: str) -> ssl.SSLContext | None:
+    """Make a TLS context for these certificates, or return None for the system's."""
+    try:
+        return ssl.create_default_context(cadata=ca_pem) if ca_pem else None
+    except (ssl.SSLError, ValueError, TypeError):
+        raise UsageError("invalid CA bundle", why="it must hold certificates in PEM format") from None
 
 
 def check_object_key(key: str) -> str:

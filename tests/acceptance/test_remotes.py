@@ -141,7 +141,7 @@ def test_a_remote_that_fails_its_test_or_is_misspelt_stores_nothing(mesh: Cluste
             assert text in done.err and secret_of(service) not in done.err
         assert "no secret access key" in add(node, service, secret="\n", status=2).err
         assert service.requests == [] and not node.client.get("/v1/vault")["exists"]
-        add(node, service)
+        assert add(node, service, "--endpoint", f"{service.url}/{BUCKET}", "--json").json["endpoint"] == service.url
         assert "already exists" in add(node, service, status=1).err
         assert "already uses this bucket" in add(node, service, "--name", "near", status=1).err
         assert service.objects == {}

@@ -30,6 +30,8 @@ class S3Double(StorageDouble):
         self.credential = {"access_key_id": "TESTKEY", "secret_access_key": "a/b+" + secrets.token_hex(16)}
         self.region = "us-east-1"
         self.clock_offset_s = 0
+        self.root = ""
+        """The path at which the service is."""
 
     @property
     def settings(self) -> dict[str, str]:
@@ -38,13 +40,13 @@ class S3Double(StorageDouble):
     def respond(self, request: Request) -> Response:
         if refusal := self._refusal(request):
             return refusal
-        bucket, _, key = unquote(request.path[1:]).partition("/")
+        bucket, _, key = unquote(request.path.removeprefix(self.root)[1:]).partition("/")
         if bucket != BUCKET:
             return s3_error(404, "NoSuchBucket", "The specified bucket does not exist")
         if not key:
             assert (request.method, request.query["list-type"]) == ("GET", "2")
             return self._list(request.query)
-        assert not request.raw_query
+        assert not request.raw_query or "list-type" in request.query  # a listing of a key is a read
         if request.method == "PUT":
             return self._put(request, key)
         if request.method == "DELETE":

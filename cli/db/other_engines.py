@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 from cli import output
@@ -52,6 +53,7 @@ LEFT_OUT = {
 
 _OPTION = r"shard_\w+\s*=\s*(?:\w+|E?'(?:[^']|'')*')"
 _SHARDING = re.compile(rf"(?<=\))\s*WITH \({_OPTION}(?:,\s*{_OPTION})*\)(?=;\Z)")
+_SHARDING_COMMENT = re.compile(r'\n-- sharded ("(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*")\r?\n(?=;\Z)')
 
 
 def is_freecloud(ask: Ask) -> bool:
@@ -85,3 +87,13 @@ def check_source(ask: Ask) -> set[str | None]:
 def without_sharding(create_table: str) -> str:
     """Remove the sharding parameters that `db backup` and `pg_dump` write at the end of CREATE TABLE."""
     return _SHARDING.sub("", create_table)
+
+
+def sharding_as_comment(create_table: str) -> str:
+    """Move the sharding parameters into a comment, which PostgreSQL ignores. JSON keeps them in one line."""
+    return _SHARDING.sub(lambda found: f"\n-- sharded {json.dumps(found[0].strip())}\n", create_table)
+
+
+def with_sharding(create_table: str) -> str:
+    """Undo `sharding_as_comment`."""
+    return _SHARDING_COMMENT.sub(lambda found: f" {json.loads(found[1])}", create_table)

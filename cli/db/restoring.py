@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING
 
 from cli import output
 from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
-from cli.db.other_engines import is_freecloud, without_sharding
+from cli.db.other_engines import is_freecloud, with_sharding, without_sharding
 from cli.db.row_batches import Batches, rows_in
 from cli.db.scripts import Statement, statements_in
 from cli.db.statements import mistake_at
@@ -70,6 +70,7 @@ def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = Non
 def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple[int, int]:
     tables, counts, last, is_dump = 0, [], "", None
     confined: list[str] | None = None
+    given: set[tuple[str, str]] = set()
     script.carry_out("BEGIN")
     for statement in statements_in(script.lines()):
         last, words = statement.text, statement.words
@@ -86,10 +87,11 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
         elif words[0] == "copy" and "stdin" in words:
             plain = FROM_STDIN.fullmatch(last)
             counts.append(script.copy(last, plain[1] if plain else "", script.rows(), is_csv=False))
-        elif words[:2] == ("create", "table") and not script.is_ours:
-            script.carry_out(without_sharding(last))
+        elif words[:2] == ("create", "table"):
+            script.carry_out(with_sharding(last) if script.is_ours else without_sharding(last))
         elif is_dump and words[0] == "set" and (owned := _owners_before_rows(last)) and script.is_ours:
             _give_back(owned, script, session)
+            given.update(owned)
             confined = _confine({role for role, _ in owned}, script, session)
             script.carry_out(last)
         elif is_dump and words[0] == "refresh":
@@ -100,11 +102,10 @@ def _restore(script: _Script, session: SqlSession, folder: Path | None) -> tuple
             script.carry_out(f"{SETTINGS} {BEFORE_ROWS}")
     if is_dump is not False and (statement.words or ENDS.isdisjoint(last.splitlines())):
         raise _cut_short()
-    if confined is not None:
-        for function in confined:
-            script.carry_out(f"ALTER FUNCTION {function} SECURITY INVOKER")
-    elif script.is_ours:
-        _give_back(OWNS.findall(last), script, session)
+    for function in confined or ():
+        script.carry_out(f"ALTER FUNCTION {function} SECURITY INVOKER")
+    if script.is_ours:
+        _give_back([each for each in OWNS.findall(last) if each not in given], script, session)
     else:
         _note_app_schemas(OWNS.findall(last))
     script.carry_out("COMMIT")
@@ -267,5 +268,7 @@ class _Script:
                 if said.sqlstate in TAKEN:
                     said.hint = f"{UNCHANGED}; {ELSEWHERE}"
                 raise said
+            if (notice := getattr(said, "notice", None)) and notice.severity == "WARNING":
+                output.warn(output.one_line(notice.text))
             tag = getattr(said, "tag", tag)
         return int(tag.split()[-1]) if tag.startswith(("COPY ", "INSERT ")) else 0

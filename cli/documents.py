@@ -158,6 +158,16 @@ class MeshBackup(TypedDict):
     warnings: list[str]  # Anything that was left out or needs attention, one sentence each
 
 
+class BackupExtract(TypedDict):
+    """A table, database, file or folder that was copied out of an archive."""
+
+    location: str  # File or URL of the archive
+    created_at: str  # Start of the backup (ISO 8601, UTC)
+    output: str  # File or folder that was written
+    counts: dict[str, int]  # Totals: tables and rows, or files, bytes and skipped
+    warnings: list[str]  # Anything that was left out or needs attention, one sentence each
+
+
 class BackupArchive(TypedDict):
     """An archive in a folder or under a prefix, as its name describes it."""
 
@@ -167,6 +177,7 @@ class BackupArchive(TypedDict):
     created_at: str | None  # Start of the backup (ISO 8601, UTC); null if the user chose the name
     size_bytes: int  # Its size
     scheduled: bool  # Whether the schedule made it, and will delete it
+    incomplete: bool  # Whether the schedule has flagged it as lacking something
 
 
 class BackupArchives(TypedDict):
@@ -320,6 +331,7 @@ PRINTED: dict[str, Any] = {
     "backup create": MeshBackup,
     "backup verify": MeshBackup,
     "backup restore": MeshBackup,
+    "backup extract": BackupExtract,
     "backup list": BackupArchives,
     "backup schedule set": backup_schedule.BackupScheduleState,
     "backup schedule show": backup_schedule.BackupScheduleState,

@@ -1,4 +1,4 @@
-"""`freecloud backup create`, `verify` and `restore`."""
+"""`freecloud backup create`, `verify`, `restore` and `extract`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.backup import listing, locations, passphrase, schedule
@@ -19,6 +20,9 @@ from mesh.errors import UsageError
 if TYPE_CHECKING:
     from cli.backup.sections import Context
     from cli.documents import MeshBackup
+
+EXTRACT_EXAMPLE = """freecloud backup extract /mnt/usb --table users -o u.sql
+  freecloud backup extract /mnt/usb --folder pics -o pics"""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -34,8 +38,30 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         if run is restore:
             summary = "leave out the buckets' expiry rules, so that objects that are due by now stay"
             command.add_argument("--no-expiry", action="store_true", help=summary)
+            summary = "for a drill: leave out the apps, their cron jobs, and all links to outside services"
+            command.add_argument("--no-apps", action="store_true", help=summary)
+    _configure_extract(place)
     listing.configure(place)
     schedule.configure(place)
+
+
+def _configure_extract(place: Any) -> None:
+    parser = verb(
+        place, "extract", "copy a table, database, file or folder out of an archive", extract, EXTRACT_EXAMPLE
+    )
+    parser.add_argument("-o", "--output", required=True, metavar="PATH", help='new file or folder, or "-" for stdout')
+    which = parser.add_mutually_exclusive_group()
+    which.add_argument("--table", metavar="NAME", help="table to write as SQL, with or without its schema")
+    which.add_argument("--file", metavar="KEY", help="object to write")
+    which.add_argument("--folder", metavar="PREFIX", help="folder of objects to write")
+    parser.add_argument(
+        "--database", metavar="NAME", help="database to write as SQL, or the table's (default: freecloud)"
+    )
+    parser.add_argument("--bucket", metavar="NAME", help="bucket to write, or the file's or folder's (default: files)")
+    parser.add_argument("--data-only", action="store_true", help="write the table's rows without its definition")
+    parser.add_argument("--deleted", action="store_true", help="also take the last version of deleted objects")
+    locations.add_flags(parser, writing=False)
+    passphrase.add_flag(parser)
 
 
 def create(options: argparse.Namespace) -> int:
@@ -72,8 +98,17 @@ def restore(options: argparse.Namespace) -> int:
         why = "the archive is verified first, so it is read twice"
         raise UsageError("cannot restore from stdin", why=why, hint="save it to a file")
     with _context(options) as context:
+        context = replace(context, no_expiry=options.no_expiry, no_apps=options.no_apps)
         report = operations.restore(locations.source(options), cache(partial(passphrase.existing, options)), context)
     return _print(options, report, "restored")
+
+
+def extract(options: argparse.Namespace) -> int:
+    from cli.backup.extract import run, show
+
+    with _Progress() as progress:
+        report = run(options, progress.show, progress.warn)
+    return show(options, report)
 
 
 class _Progress:
@@ -111,9 +146,9 @@ def _context(options: argparse.Namespace) -> Iterator[Context]:
         raise UsageError(f"{command} does not work with a remote node", why=why, hint=hint)
     if not is_linux():
         raise UsageError(f"cannot run {command} on this system", why=LINUX_ONLY, hint=hint)
-    home, no_expiry = home_of(options), getattr(options, "no_expiry", False)
+    home = home_of(options)
     with _Progress() as progress:
-        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn, no_expiry=no_expiry)
+        yield Context(Client(home / "run" / "daemon.sock"), home, progress.show, progress.warn)
 
 
 def _print(options: argparse.Namespace, report: MeshBackup, done: str) -> int:

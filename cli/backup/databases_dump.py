@@ -80,7 +80,7 @@ class DatabaseDump(Dump):
             self._archive.add("check" if is_check else "foreign_key", header)
         self._archive.add("end", {})
         for (function,) in self._ask(OMITTED_FUNCTIONS):
-            self._context.warn(f"the function {function} of the database {self._name} is not included")
+            self._context.warn_of_omission(f"the function {function} of the database {self._name} is not included")
         return {"databases": 1, "tables": len(self._tables), "rows": self.rows}
 
     def _schema(self) -> Iterator[str]:

@@ -31,6 +31,9 @@ def list_archives(options: argparse.Namespace) -> int:
     else:
         rows = [[each.name, each.created_at or "?", each.mesh or "?", size(each.size_bytes)] for each in found]
         output.table(["name", "created", "mesh", "size"], rows, empty=f"no backups in {place.name}")
+        for each in found:
+            if each.is_incomplete:
+                output.warn(f"{each.name} is incomplete; `freecloud backup verify` shows what it lacks")
     return 0
 
 
@@ -42,4 +45,5 @@ def _document(place: locations.Directory, archive: catalog.Archive) -> BackupArc
         "created_at": archive.created_at or None,
         "size_bytes": archive.size_bytes,
         "scheduled": archive.is_scheduled,
+        "incomplete": archive.is_incomplete,
     }

@@ -47,6 +47,9 @@ class Directory(Protocol):
 
     def delete(self, file_name: str) -> None: ...
 
+    def deletion_warning(self) -> str:
+        """Return a warning if a file that was deleted still takes up space, or else ""."""
+
     def discard_unfinished(self, is_abandoned: Callable[[str], bool]) -> None:
         """Delete the leftovers of killed writers. `is_abandoned` gets the name that the archive would have had."""
 
@@ -123,6 +126,9 @@ def _newest(place: Directory) -> Location:
     found = catalog.archives(place.files())
     chosen = catalog.newest(found, place.name)
     output.note(f"using {chosen.name}, the {'only' if len(found) == 1 else 'newest'} archive in {place.name}")
+    if chosen.is_incomplete:
+        complete = [each.name for each in found if each.created_at and not each.is_incomplete]
+        output.warn("this archive is incomplete" + (f"; the newest complete one is {complete[-1]}" if complete else ""))
     if undated := [each.name for each in found if not each.created_at and each is not chosen]:
         output.warn(f"ignored {output.count(len(undated), 'archive')} without a time in the name, such as {undated[0]}")
     return place.at(chosen.name)
@@ -150,6 +156,9 @@ class Folder:
     def delete(self, file_name: str) -> None:
         (self.path / file_name).unlink(missing_ok=True)
 
+    def deletion_warning(self) -> str:
+        return ""
+
     def discard_unfinished(self, is_abandoned: Callable[[str], bool]) -> None:
         for path in self._paths():
             if (part := re.fullmatch(r"\.(.+)\.\w+\.part", path.name)) and is_abandoned(part[1]):
@@ -174,6 +183,11 @@ class File:
 
     @contextmanager
     def create(self) -> Iterator[Write]:
+        with self.create_file() as file:
+            yield file.write
+
+    @contextmanager
+    def create_file(self) -> Iterator[BinaryIO]:
         if os.path.lexists(self.path):
             raise ConflictError(f"{self.path} already exists", hint="choose another name, or name a folder")
         if not self.path.parent.is_dir():
@@ -181,12 +195,14 @@ class File:
         descriptor, unfinished = tempfile.mkstemp(".part", f".{self.path.name[:PART_NAME_CHARS]}.", self.path.parent)
         try:
             with os.fdopen(descriptor, "wb") as file:
-                yield file.write
+                yield file
                 file.flush()
                 os.fsync(descriptor)
             Path(unfinished).rename(self.path)
         finally:
             Path(unfinished).unlink(missing_ok=True)
+        if os.name == "nt":  # it cannot open a folder
+            return
         folder = os.open(self.path.parent, os.O_RDONLY)
         try:
             os.fsync(folder)

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO
 
-from cli.backup import sections, target
+from cli.backup import drill, sections, target
 from cli.backup.archive import Reader, SectionWriter, Writer
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Location
@@ -56,7 +56,7 @@ def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
         "feature_level": FEATURE_LEVEL,
     }
     warnings: list[str] = []
-    context = replace(context, archive_id=str(manifest["id"]), warn=_recording(context.warn, warnings))
+    context = replace(context, archive_id=str(manifest["id"]), warn=recording(context.warn, warnings))
     counts: Counts = {}
     with location.create() as write:
         writer = Writer(write, key, manifest)
@@ -67,13 +67,19 @@ def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
     return _report(location, manifest, summary, writer.size_bytes)
 
 
+def read(source: BinaryIO, passphrase: Callable[[], str]) -> Reader:
+    """Start reading an archive, unless a newer version wrote it."""
+    reader = Reader(source, passphrase)
+    if (level := reader.manifest["feature_level"]) > FEATURE_LEVEL:
+        why = f"it was written at feature level {level}, and this version supports {FEATURE_LEVEL}"
+        raise UpgradeNeeded("cannot read this backup", why=why, hint="upgrade freecloud")
+    return reader
+
+
 def verify(location: Location, passphrase: Callable[[], str], progress: Callable[[str], None]) -> MeshBackup:
     """Read and authenticate a whole archive. This needs no node."""
     with location.open() as source:
-        reader = Reader(source, passphrase)
-        if (level := reader.manifest["feature_level"]) > FEATURE_LEVEL:
-            why = f"it was written at feature level {level}, and this version supports {FEATURE_LEVEL}"
-            raise UpgradeNeeded("cannot read this backup", why=why, hint="upgrade freecloud")
+        reader = read(source, passphrase)
         for entry in reader.entries():
             if entry.section not in sections.SECTIONS:
                 raise sections.unknown_entry(entry)
@@ -90,9 +96,10 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
     report = verify(location, passphrase, context.progress)
     for warning in report["warnings"]:
         context.warn(f"when this backup was made: {warning}")
-    resuming = target.is_resuming(context.client, report["id"])
-    warn = _recording(context.warn, report["warnings"])
-    context = replace(context, archive_id=report["id"], resuming=resuming, warn=warn)
+    archive_id = report["id"] + (target.NO_APPS if context.no_apps else "")
+    resuming = target.is_resuming(context.client, archive_id)
+    warn = recording(context.warn, report["warnings"])
+    context = replace(context, archive_id=archive_id, resuming=resuming, warn=warn)
     for name in sections.SECTIONS:
         sections.load(name).check_target(context, resuming=resuming)
     with location.open() as source:
@@ -101,15 +108,18 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
             raise ConflictError(f"{location.name} was replaced while it was being verified")
         target.begin(context)
         finished = target.finished_sections(context)
-        for name, entries in groupby(reader.entries(), lambda entry: entry.section):
+        entries = drill.isolated(reader.entries(), context) if context.no_apps else reader.entries()
+        for name, section in groupby(entries, lambda entry: entry.section):
             if name not in finished:  # apps that have started since may have written to it
-                sections.load(name).restore(entries, context)
+                sections.load(name).restore(section, context)
                 target.mark_finished(context, name)
     target.finish(context)
+    if context.no_apps:
+        report["counts"] |= dict.fromkeys(drill.COUNTS, 0)
     return report
 
 
-def _recording(warn: Callable[[str], None], warnings: list[str]) -> Callable[[str], None]:
+def recording(warn: Callable[[str], None], warnings: list[str]) -> Callable[[str], None]:
     def record(text: str) -> None:
         if len(warnings) < WARNINGS_MAX:
             warnings.append(text)

@@ -6,12 +6,13 @@ import argparse
 import io
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import BinaryIO
 
 from cli import output
+from cli.backup import catalog
 from cli.backup.archive import Pieces
 from cli.backup.locations import S3, Location, Write
 from cli.options import home_of, read_text
@@ -19,7 +20,9 @@ from cli.providers import prompts
 from cli.storage.remote_names import SECRET
 from daemon.client import Client
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
-from storage.backends.s3_streams import S3Streams, check_object_key
+from storage.backends.base import CredentialRefused
+from storage.backends.s3_endpoints import service_endpoint
+from storage.backends.s3_streams import S3Streams, check_object_key, trusting
 from storage.backends.settings import check_credential, check_settings
 
 CA_BYTES_MAX = 1 << 20
@@ -44,16 +47,49 @@ class Prefix:
         return Object(self._bucket, self._prefix + file_name)
 
     def files(self) -> dict[str, int]:
-        found = ((each.key.removeprefix(self._prefix), each.size) for each in self._bucket.list(self._prefix))
+        return self._files_under(self._prefix)
+
+    def _files_under(self, prefix: str) -> dict[str, int]:
+        found = ((each.key.removeprefix(prefix), each.size) for each in self._bucket.list(prefix))
         return {name: size for name, size in found if name and "/" not in name}
 
     def delete(self, file_name: str) -> None:
         self._bucket.delete(self._prefix + file_name)
 
+    def deletion_warning(self) -> str:
+        return self._bucket.deletion_warning
+
     def discard_unfinished(self, is_abandoned: Callable[[str], bool]) -> None:
         for key, upload_id in self._bucket.unfinished(self._prefix):
             if is_abandoned(key.removeprefix(self._prefix)):
                 self._bucket.abort(key, upload_id)
+
+
+class SourcePrefix(Prefix):
+    """A prefix to read from. It also finds the archives that were written below BUCKET/BUCKET/; see `s3_endpoints`."""
+
+    def __init__(self, access: Access, prefix: str) -> None:
+        super().__init__(access, prefix)
+        self._doubled = f"{access.settings['bucket']}/{prefix}"
+        self._listed: dict[str, str] = {}  # the prefix of each listed file
+
+    def at(self, file_name: str) -> Location:
+        prefix = self._listed.get(file_name, self._prefix)
+        if file_name not in self._listed:
+            with suppress(CredentialRefused):  # the key may be limited to one prefix; opening reports other causes
+                if not self._bucket.stat(prefix + file_name) and self._bucket.stat(self._doubled + file_name):
+                    prefix = self._doubled
+        return Object(self._bucket, prefix + file_name)
+
+    def files(self) -> dict[str, int]:
+        """List both places, but not another mesh's archives in a folder that happens to have the bucket's name."""
+        files, doubled = super().files(), {}
+        meshes = {each.mesh for each in catalog.archives(files)}
+        with suppress(CredentialRefused):  # the key may be limited to the prefix
+            found = catalog.archives(self._files_under(self._doubled))
+            doubled = {each.name: each.size_bytes for each in found if not meshes or each.mesh in meshes}
+        self._listed = dict.fromkeys(doubled, self._doubled) | dict.fromkeys(files, self._prefix)
+        return doubled | files
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +141,11 @@ def resolve(options: argparse.Namespace, *, writing: bool, is_prefix: bool = Fal
     access = Access(settings, _credential(options), read_text(Path(bundle), CA_BYTES_MAX) if bundle else "")
     if writing:
         _refuse_own_mesh(Client(home_of(options) / "run" / "daemon.sock"), access)
-    return Prefix(access, prefix), name
+    endpoint = service_endpoint(settings, access.credential, prefix, trusting(access.ca_pem))
+    if endpoint != settings["endpoint"]:
+        output.note(f"using the endpoint {endpoint}, without the bucket's name")
+        access = replace(access, settings=check_settings("s3", given | {"endpoint": endpoint}))
+    return (Prefix if writing else SourcePrefix)(access, prefix), name
 
 
 def split_url(url: str, *, is_prefix: bool) -> tuple[str, str, str]:

@@ -1,8 +1,8 @@
 """The daemon's child process for scheduled backups. It uses the messages of `daemon.keeper.child`:
 
-daemon   {"job": "check" | "backup", "schedule": {...}, "last_complete": NAME, "home": PATH, "socket": PATH}
-child    {"progress": TEXT, "written": BYTES}                                                     at most once a second
-         {"result": {"location", "size_bytes", "warnings", "last_complete"}} | {"error": {...}}   last
+daemon   {"job": "check" | "backup", "schedule": {...}, "previous": {"name", "last_complete"} | null, "home", "socket"}
+child    {"progress": TEXT, "written": BYTES}                                                      at most once a second
+         {"result": {"location", "size_bytes", "warnings", "last_complete", "marker"}} | {"error": {...}}           last
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from cli.backup import catalog, operations
+from cli.backup import catalog, disk_marker, operations
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import S3, Directory, Folder, Location, Write
 from cli.backup.sections import Context
@@ -29,17 +30,27 @@ OOM_SCORE = 500
 WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
 
 
+@dataclass(frozen=True, slots=True)
+class Previous:
+    """The archives of the last successful run and of the last complete one."""
+
+    name: str = ""
+    last_complete: str = ""
+
+
 def run(job: dict[str, Any]) -> dict[str, Any]:
     schedule = job["schedule"]
     try:
         place = _directory(schedule)
         if job["job"] == "check":
             check(place)
-            return {"result": {}}
+            marker = disk_marker.mark(place) if isinstance(place, Folder) and schedule.get("should_mark") else ""
+            return {"result": {"marker": marker}}
         memory_kib, passes, salt, secret = schedule["key"].split(":")
         key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
         client, home = Client(Path(job["socket"])), Path(job["home"])
-        return {"result": back_up(place, key, client, home, keep=schedule["keep"], last_complete=job["last_complete"])}
+        previous, marker = Previous(**job.get("previous") or {}), schedule.get("marker", "")
+        return {"result": back_up(place, key, client, home, keep=schedule["keep"], previous=previous, marker=marker)}
     except OSError as error:
         raise FailedError(f"cannot write to {schedule['location']}", why=_cause(error)) from error
 
@@ -57,26 +68,32 @@ def check(place: Directory) -> None:
 
 
 def back_up(
-    place: Directory, key: ArchiveKey, client: Client, home: Path, *, keep: int, last_complete: str
+    place: Directory, key: ArchiveKey, client: Client, home: Path, *, keep: int, previous: Previous, marker: str
 ) -> dict[str, Any]:
-    """Make an archive, and only then delete the expired ones. The newest archive without omissions always stays."""
+    """Make an archive, and only then delete the expired ones."""
     mesh, taken, now = operations.mesh_id(client), place.files(), time.time()
+    if isinstance(place, Folder):
+        marker = marker or disk_marker.adopt(place, mesh, home, has_run=bool(previous.name))
+        disk_marker.require(place, marker)
     while (name := scheduled_name(mesh, now)) in taken:
         now += 1
     warnings: list[str] = []
     with _as_warning("cannot remove unfinished archives", warnings):
         place.discard_unfinished(lambda each: catalog.describe(each).is_scheduled_by(mesh))
-    watched = _Watched(place.at(name))
+
+    def before_finishing() -> None:
+        if isinstance(place, Folder):
+            disk_marker.require(place, marker)
+        if context.omissions:
+            _flag(place, name)
+
+    watched = _Watched(place.at(name), before_finishing)
     context = Context(client, home, watched.progress, lambda text: None)
     report = operations.create(watched, key, context)
-    last_complete = last_complete if context.omissions else name
     with _as_warning("cannot delete old archives", warnings):
-        for old in catalog.expired(catalog.archives(place.files()), mesh, name, keep):
-            if old == last_complete:
-                warnings.append(f"{old} is kept beyond --keep, because it is the newest complete archive")
-            else:
-                place.delete(old)
-    warnings += report["warnings"]
+        prune(place, mesh, name, keep, previous)
+    warnings = [*context.omissions, *warnings, place.deletion_warning(), *report["warnings"]]
+    warnings = list(dict.fromkeys(filter(None, warnings)))
     shown = [each[:WARNING_CHARS_MAX] for each in warnings[:WARNINGS_MAX]]
     if len(warnings) > WARNINGS_MAX:
         shown.append(f"{len(warnings) - WARNINGS_MAX} more warnings, which `freecloud backup verify` shows")
@@ -84,8 +101,27 @@ def back_up(
         "location": report["location"],
         "size_bytes": report["size_bytes"],
         "warnings": shown,
-        "last_complete": last_complete,
+        "last_complete": previous.last_complete if context.omissions else name,
+        "marker": marker,
     }
+
+
+def prune(place: Directory, mesh: str, latest: str, keep: int, previous: Previous) -> None:
+    """Delete the expired archives. First flag the incomplete ones that a version without flags has made."""
+    if previous.last_complete:
+        for each in catalog.archives(place.files()):
+            is_between = previous.last_complete < each.name <= previous.name and each.name != latest
+            if is_between and each.is_scheduled_by(mesh) and not each.is_incomplete:
+                _flag(place, each.name)
+    for name in catalog.expired(catalog.archives(place.files()), mesh, latest, keep):
+        place.delete(name)
+    for name in catalog.unused_flags(place.files(), mesh):
+        place.delete(name)
+
+
+def _flag(place: Directory, name: str) -> None:
+    with place.at(catalog.flag_of(name)).create() as write:
+        write(b"`freecloud backup verify` shows what this archive lacks.\n")
 
 
 def scheduled_name(mesh: str, now: float) -> str:
@@ -116,9 +152,9 @@ def _cause(error: Exception) -> str:
 class _Watched:
     """A location that reports its progress to the daemon, which ends a child that makes none."""
 
-    def __init__(self, location: Location) -> None:
+    def __init__(self, location: Location, before_finishing: Callable[[], None]) -> None:
         self.name = location.name
-        self._location = location
+        self._location, self._before_finishing = location, before_finishing
         self._text, self._written, self._sent_at = "", 0, 0.0
 
     def progress(self, text: str) -> None:
@@ -131,6 +167,7 @@ class _Watched:
     def create(self) -> Iterator[Write]:
         with self._location.create() as write:
             yield self._counting(write)
+            self._before_finishing()
 
     def open(self) -> AbstractContextManager[BinaryIO]:
         return self._location.open()

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import importlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol, cast
 
 from cli.backup.archive import Entry, SectionWriter
 from daemon.client import Client
-from mesh.errors import UpgradeNeeded
+from mesh.errors import MissingError, UpgradeNeeded
 
 SECTIONS: tuple[str, ...] = (
     "settings",
@@ -27,6 +27,8 @@ SECTIONS: tuple[str, ...] = (
 Files follow databases, so that a file that a saved row refers to is saved too. Apps start last, with their data.
 """
 
+NAMES_SHOWN = 20
+
 Counts = dict[str, int]
 """Totals by plural noun, such as {"tables": 3, "rows": 120}."""
 
@@ -41,10 +43,11 @@ class Context:
     resuming: bool = False  # an earlier restore of this archive was interrupted
     started_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
+    no_apps: bool = False  # restore as `cli.backup.drill` describes
     omissions: list[str] = field(default_factory=list)
 
     def warn_of_omission(self, text: str) -> None:
-        """Warn that the archive lacks something that an earlier one may have."""
+        """Warn that the archive lacks something that the mesh has, which makes it incomplete."""
         self.omissions.append(text)
         self.warn(text)
 
@@ -66,3 +69,9 @@ def load(name: str) -> Section:
 def unknown_entry(entry: Entry) -> UpgradeNeeded:
     why = f"a newer version wrote it, with entries of the kind {entry.section}/{entry.kind}"
     return UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade freecloud")
+
+
+def not_in_backup(what: str, others: Iterable[str]) -> MissingError:
+    names = sorted(set(others))
+    shown = ", ".join(map(repr, names[:NAMES_SHOWN])) + (" and more" if len(names) > NAMES_SHOWN else "")
+    return MissingError(f"the backup has no {what}", hint=f"it has {shown}" if names else "")

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 PATH = "/v1/backup/restore"
 NEW_MESH = "start a new mesh with `freecloud up` in an empty state directory"
+NO_APPS = "-no-apps"
+"""Ends the recorded id in a drill, so that a restore is never finished in another mode than it began in."""
 
 
 def is_resuming(client: Client, archive_id: str) -> bool:
@@ -23,9 +25,10 @@ def is_resuming(client: Client, archive_id: str) -> bool:
         NoQuorumError, UpgradeNeeded: The mesh cannot take a backup now.
     """
     target: RestoreTarget = client.get(PATH)
-    if target["archive_id"] not in (None, archive_id):
-        why = f"it holds an unfinished restore of the backup with the id {target['archive_id']}"
-        raise _not_fresh(why, f"restore that backup again, or {NEW_MESH}")
+    if (begun := target["archive_id"]) is not None and begun != archive_id:
+        mode = f"begun {'with' if begun.endswith(NO_APPS) else 'without'} --no-apps"
+        why = f"it holds an unfinished restore of the backup with the id {begun.removesuffix(NO_APPS)}, {mode}"
+        raise _not_fresh(why, f"restore that backup again in the same way, or {NEW_MESH}")
     return target["archive_id"] == archive_id
 
 

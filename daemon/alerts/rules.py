@@ -23,6 +23,7 @@ from daemon.alerts.findings import (
     Finding,
     Observation,
 )
+from daemon.backup.schedule.service import INCOMPLETE
 from daemon.documents.apps import Replica
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
@@ -138,10 +139,11 @@ def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
 
 
 def check_backup(seen: Observation, problem: str) -> None:
-    """Report a scheduled backup that has failed or is overdue."""
+    """Report a scheduled backup that has failed, is overdue or is incomplete."""
     if problem:
-        hint = "run `freecloud backup schedule show`; the alert resolves when a backup succeeds"
-        seen.add(Finding(BACKUP_FAILED, "", WARNING, problem, hint))
+        hint = "run `freecloud backup schedule show`; the alert resolves at the next complete backup"
+        subject = "incomplete" if problem.startswith(INCOMPLETE) else ""  # so that a later failure is announced too
+        seen.add(Finding(BACKUP_FAILED, subject, WARNING, problem, hint))
 
 
 def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tuple[int, int]:

@@ -19,6 +19,7 @@ class BackupSuccess(BackupRun):
     location: str  # Path or URL of the archive
     size_bytes: int  # Size of the archive
     warnings: list[str]  # Its first warnings
+    complete: bool  # False if the archive lacks something, which the warnings name
 
 
 class BackupFailure(TypedDict):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -16,6 +17,10 @@ import pytest
 from cli.backup import catalog
 from cli.backup.s3_locations import Access, Prefix
 from cli.backup.schedule_child import check, scheduled_name
+from cli.storage.paths import path_of
+from cli.storage.remote_removal import _delete_chunks
+from daemon.remotes.login import RemoteLogin
+from storage.backends import s3
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.cuts import WHEREAMI
 from tests.e2e.garage import garage, needs_garage
@@ -66,7 +71,8 @@ def test_a_scheduled_backup_reaches_the_bucket_and_replaces_the_oldest(node: Dae
     with S3MultipartDouble() as service:
         service.objects |= {oldest: b"", old: b"", "our home/notes.txt": b""}
         service.uploads["killed"] = killed, {}
-        backup(node, "schedule", "set", URL, "--every", "24h", "--keep", "2", service=service)
+        of_bucket = Access({"endpoint": f"{service.url}/{BUCKET}"}, service.credential)
+        backup(node, "schedule", "set", URL, "--every", "24h", "--keep", "2", service=of_bucket)
         success = wait_until("the backup is made", lambda: schedule_of(node)["last_success"], 120)
         assert set(service.objects) == {old, "our home/notes.txt", success["location"].removeprefix(f"s3://{BUCKET}/")}
         assert not service.uploads
@@ -78,11 +84,50 @@ def test_a_scheduled_backup_reaches_the_bucket_and_replaces_the_oldest(node: Dae
     assert node.client.delete(PATH) == node.client.get(PATH) == {"schedule": None}
 
 
+def test_a_deletion_in_a_bucket_with_versioning_frees_the_space(node: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    def stored() -> list[str]:
+        return [each["key"] for each in node.client.get("/v1/versions/versioned")["versions"]]
+
+    monkeypatch.setattr(s3, "PAGE_ENTRIES", 2)
+    node.client.call("PUT", "/v1/buckets/versioned")
+    node.client.call("PATCH", "/v1/buckets/versioned", body={"versioning": "on"})
+    key, settings = create_key(node), {"endpoint": endpoint_of(node), "bucket": "versioned"}
+    credential = {name: key[name] for name in ("access_key_id", "secret_access_key")}
+    check(Prefix(Access(settings, credential), "our home/é+/"))
+    assert stored() == []
+    login = RemoteLogin("s3", settings, "mesh/", credential)
+    live, hidden = (login.key_of(bytes([byte]) * 32) for byte in (1, 2))
+    with login.open() as backend:
+        for name in (live, live, live, hidden, foreign := f"{live}.txt"):
+            backend.put(name, b"content")
+    for name in (hidden, foreign):
+        node.client.delete(path_of("versioned", name))
+    assert _delete_chunks(login, "far") == 1
+    assert stored() == [foreign, foreign]
+
+
+@pytest.mark.soak
+def test_a_run_fails_while_its_disk_is_away(node: Daemon, tmp_path: Path) -> None:
+    (folder := tmp_path / "mounted").mkdir()
+    backup(node, "schedule", "set", folder, "--cron", "* * * * *")
+    away = folder.rename(tmp_path / "away")
+    folder.mkdir()
+    wait_until("status warns", lambda: "is not on the disk" in str(problems(node)), 180)
+    assert not list(folder.iterdir())
+    shutil.copytree(away, folder, dirs_exist_ok=True)
+    wait_until("a retry succeeds", lambda: not problems(node), 180)
+    node.client.delete(PATH)
+
+
 @pytest.mark.soak
 def test_a_wrong_schedule_is_refused_and_changes_nothing(node: Daemon, tmp_path: Path) -> None:
     backup(node, "schedule", "set", tmp_path, "--cron", "@yearly")
     before = schedule_of(node)
-    assert (before["cron"], before["node"], list(tmp_path.iterdir())) == ("0 0 1 1 *", node.name, [])
+    assert (before["cron"], before["node"], [each.name[:15] for each in tmp_path.iterdir()]) == (
+        "0 0 1 1 *",
+        node.name,
+        [".freecloud-disk"],
+    )
     for words, status, message in (
         ((tmp_path / "absent", "--every", "1h"), 3, "does not exist"),
         ((tmp_path, "--every", "5s"), 2, "between 1m and"),
@@ -128,7 +173,7 @@ def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: 
         return wait_until("a backup", lambda: (last := schedule_of(node)["last_success"]) != before and last, 120)
 
     def kept() -> list[str]:
-        return sorted(map(str, tmp_path.iterdir()))
+        return sorted(map(str, tmp_path.glob("*.fcbackup")))
 
     with new_mesh(1) as mesh:
         (node,) = mesh.nodes
@@ -139,11 +184,15 @@ def test_the_newest_complete_archive_outlives_archives_with_omissions(tmp_path: 
         for _ in range(2):
             partial = back_up()
             assert kept() == [complete, partial["location"]]
-            assert "newest complete archive" in partial["warnings"][0]
-            assert "is not in the backup" in partial["warnings"][1]
+            assert "is not in the backup" in partial["warnings"][0] and not partial["complete"]
+        wait_until(
+            "the alert opens", lambda: "backup-failed" in [each["code"] for each in node.status()["alerts"]], 120
+        )
+        assert problems(node)[0] in node.status()["alerted_warnings"]
+        assert f"complete one is {Path(complete).name}" in backup(node, "verify", tmp_path).err
         assert node.run("deploy", "--manifest", str(WHEREAMI)).status == 0  # uploads the source again
         last = back_up()
-        assert (kept(), last["warnings"]) == ([last["location"]], [])
+        assert (kept(), last["warnings"], problems(node)) == ([last["location"]], [], [])
 
 
 @pytest.mark.soak

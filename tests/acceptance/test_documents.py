@@ -96,6 +96,7 @@ COMMANDS = (
     "backup schedule remove",
     "backup create {migrations} --passphrase-file {manifest}.passphrase",
     "backup verify {migrations} --passphrase-file {manifest}.passphrase",
+    "backup extract {migrations} --database freecloud -o {manifest}.extracted --passphrase-file {manifest}.passphrase",
     "backup list {migrations}",
     "vault lock",
     "vault passphrase",

@@ -47,8 +47,8 @@ async def set_schedule(services: Services, request: dict[str, Any]) -> BackupSch
     schedule, is_dry = _schedule_of(services, request), bool(request.get("dry_run"))
     if not is_dry and not KEY.fullmatch(schedule.key):
         raise UsageError("field 'key' is not an archive key", hint="use `freecloud backup schedule set`")
-    await _check(services, schedule)
-    schedule = replace(schedule, set_ms=await services.leaders_clock.now_ms())
+    marker = await _check(services, schedule, is_dry=is_dry)
+    schedule = replace(schedule, marker=marker, set_ms=await services.leaders_clock.now_ms())
     record = begun(schedule, None)
     if not is_dry:
         record = await change_record(services, lambda old: begun(schedule, old)) or record
@@ -105,15 +105,16 @@ def _timing_of(request: dict[str, Any]) -> tuple[int, str]:
         raise UsageError("invalid cron expression", why=str(error), hint='example: "0 3 * * *"') from error
 
 
-async def _check(services: Services, schedule: Schedule) -> None:
-    text, node = json.dumps(asdict(replace(schedule, key=""))), NodeId(schedule.node or services.identity.node_id)
+async def _check(services: Services, schedule: Schedule, *, is_dry: bool) -> str:
+    """Test the destination. Unless this is a dry run, mark a folder and return its marker."""
+    text = json.dumps(asdict(replace(schedule, key="")) | {"should_mark": not is_dry})
+    node = NodeId(schedule.node or services.identity.node_id)
     if len(text) > SCHEDULE_BYTES_MAX:
         raise UsageError("the backup schedule is too large", why=f"the limit is {SCHEDULE_BYTES_MAX} bytes")
     try:
         if node == services.identity.node_id:
-            await check_destination(services, text)
-        else:
-            await services.peers.call(node, CHECK, Check(text), deadline=deadline_in(CHECK_S + 5))
+            return await check_destination(services, text)
+        return (await services.peers.call(node, CHECK, Check(text), deadline=deadline_in(CHECK_S + 5))).schedule
     except FreecloudError as error:
         tested = f"{node_name(services, node)} ran this test, and the schedule is unchanged"
         error.hint = "; ".join(filter(None, (error.hint, tested)))
@@ -146,6 +147,7 @@ def _document(services: Services, record: Record, problem: str) -> BackupSchedul
             "location": success.location,
             "size_bytes": success.size_bytes,
             "warnings": success.warnings,
+            "complete": success.is_complete,
         }
     if failure := record.failure:
         name = node_name(services, failure.node)

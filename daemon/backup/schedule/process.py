@@ -21,18 +21,19 @@ STALL_S = 3 * 3600.0
 """Longer than all attempts at one part of an upload, so that the child can report the cause itself."""
 
 
-async def check_destination(services: Services, schedule_json: str) -> None:
-    """Raise unless this node can write, list and delete at the destination."""
+async def check_destination(services: Services, schedule_json: str) -> str:
+    """Raise unless this node can write, list and delete at the destination. Return a folder's marker."""
     with trio.move_on_after(CHECK_S):
-        await _run(services, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
-        return
+        result = await _run(services, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
+        return str(result["marker"])
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
 async def back_up(services: Services, record: Record) -> Message:
     """Make one archive, show it as a job, and return the child's result."""
     schedule, last = record.schedule, record.success
-    request = {"job": "backup", "schedule": asdict(schedule), "last_complete": last.last_complete if last else ""}
+    previous = last and {"name": last.name, "last_complete": last.name if last.is_complete else last.last_complete}
+    request = {"job": "backup", "schedule": asdict(schedule), "previous": previous}
     text, end = f"backing up to {schedule.location}", trio.current_time() + RUN_MS_MAX / 1000
     with (
         services.jobs.running("backup.scheduled", text, last.size_bytes >> 20 if last else 0) as job,

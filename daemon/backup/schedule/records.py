@@ -23,6 +23,7 @@ class Schedule:
     settings: dict[str, str] = field(default_factory=dict)
     credential: dict[str, str] = field(default_factory=dict, repr=False)
     ca_pem: str = ""
+    marker: str = ""  # the file that identifies a folder; "" until the next success if an older node wrote the record
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +41,14 @@ class Success:
     size_bytes: int
     warnings: list[str]
     last_complete: str = ""  # the name of the newest archive without omissions
+
+    @property
+    def name(self) -> str:
+        return self.location.rpartition("/")[2]
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.warnings or self.name == self.last_complete
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from daemon.api.clock import wall_ms, when
 from daemon.api.views import living_in
 from daemon.backup.schedule import process
 from daemon.backup.schedule.records import Failure, Record, Run, Success
-from daemon.backup.schedule.service import RECORD
+from daemon.backup.schedule.service import INCOMPLETE, RECORD
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished, is_overdue
 from daemon.services import Services
@@ -57,6 +57,8 @@ class Runner:
             return f"the scheduled backup is overdue since {when(record.due_ms)}" + (f": {cause}" if cause else "")
         if record.failures and (failure := record.failure) is not None:
             return f"the scheduled backup failed on {node_name(self._services, failure.node)}: {failure.message}"
+        if (success := record.success) is not None and not success.is_complete:
+            return f"{INCOMPLETE}: {success.warnings[0]}"
         return ""
 
     async def _step(self, timer: Timer) -> float:
@@ -84,12 +86,13 @@ class Runner:
         """Make the backup and record its result, unless the schedule changes or another node takes over."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_when_replaced, run, nursery.cancel_scope)
-            result = await self._attempt(record, run)
+            result, marker = await self._attempt(record, run)
             self._announce(result)
             while True:
                 try:
                     await change_record(
-                        self._services, lambda found: finished(found, result) if found and found.run == run else None
+                        self._services,
+                        lambda found: finished(found, result, marker) if found and found.run == run else None,
                     )
                     break
                 except FreecloudError as error:
@@ -97,14 +100,16 @@ class Runner:
                     await trio.sleep(RETRY_S)
             nursery.cancel_scope.cancel()
 
-    async def _attempt(self, record: Record, run: Run) -> Success | Failure:
+    async def _attempt(self, record: Record, run: Run) -> tuple[Success | Failure, str]:
+        """Return the result, and the marker of the folder that was written to."""
         try:
             made = await process.back_up(self._services, record)
         except FreecloudError as error:
-            return Failure(self._me, await self._now_ms(), str(error))
+            return Failure(self._me, await self._now_ms(), str(error)), ""
         ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
         last_complete = made["last_complete"]
-        return Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
+        success = Success(self._me, run.started_ms, ended_ms, location, size_bytes, made["warnings"], last_complete)
+        return success, made["marker"]
 
     async def _cancel_when_replaced(self, run: Run, scope: trio.CancelScope) -> None:
         while True:

@@ -19,13 +19,15 @@ if TYPE_CHECKING:
 RECORD = "backup:schedule"
 """The secret that holds the schedule and its results. Its colon keeps it from apps and from the API for secrets."""
 
+INCOMPLETE = "the scheduled backup is incomplete"
+
 BACKUP = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
 
 
 @BACKUP.message("backup.check")
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Asks a node to test a destination. The node returns the request if it can write there."""
+    """Asks a node to test a destination. If the node can write there, it returns a folder's marker as `schedule`."""
 
     schedule: str  # in JSON
 
@@ -50,7 +52,7 @@ class BackupScheduler:
         await self._runner.run()
 
     def problem(self) -> str:
-        """Describe a failed or overdue backup, or return ""."""
+        """Describe a failed, overdue or incomplete backup, or return ""."""
         return self._runner.problem() if self._runner else ""
 
     def warnings(self) -> list[str]:
@@ -60,5 +62,4 @@ class BackupScheduler:
         from daemon.backup.schedule.process import check_destination
 
         await self._started.wait()
-        await check_destination(self._services, request.schedule)
-        return Check("")
+        return Check(await check_destination(self._services, request.schedule))

@@ -84,11 +84,12 @@ def begun(schedule: Schedule, old: Record | None) -> Record:
     return Record(schedule, due_ms, success=old.success if old and is_same else None)
 
 
-def finished(record: Record, result: Success | Failure) -> Record:
+def finished(record: Record, result: Success | Failure, marker: str = "") -> Record:
     """End the run. One success makes up for all missed slots, and a retry never comes after the next slot."""
     if isinstance(result, Success):
         due_ms = slot_after(record.schedule, max(result.ended_ms, result.started_ms))
-        return replace(record, due_ms=due_ms, failures=0, run=None, success=result)
+        schedule = replace(record.schedule, marker=record.schedule.marker or marker)
+        return replace(record, schedule=schedule, due_ms=due_ms, failures=0, run=None, success=result)
     pause_ms = min(RETRY_FIRST_MS << min(record.failures, 20), RETRY_MAX_MS)
     due_ms = min(result.at_ms + pause_ms, slot_after(record.schedule, result.at_ms))
     failure = replace(result, message=result.message[:MESSAGE_CHARS_MAX])

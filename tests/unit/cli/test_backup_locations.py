@@ -6,6 +6,7 @@ import gc
 import os
 import ssl
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,10 +18,12 @@ from cli.main import parser_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from storage.backends import s3_streams, transport
 from storage.backends.base import CredentialRefused, RemoteUnreachable
+from storage.backends.s3_endpoints import service_endpoint
+from storage.backends.settings import check_settings
 from tests.e2e.certificates import Authority
 from tests.e2e.s3_double import s3_error
 from tests.e2e.s3_multipart_double import S3MultipartDouble
-from tests.e2e.storage_double import Response
+from tests.e2e.storage_double import BUCKET, Response
 
 CONTENT = os.urandom(9500)
 MESH, OTHER = "aaaaaaaa11112222", "bbbbbbbb11112222"
@@ -195,6 +198,60 @@ def test_a_folder_stands_for_its_newest_archive_unless_that_is_a_guess(tmp_path:
     (tmp_path / schedule_child.scheduled_name(OTHER, 0)).touch()
     with pytest.raises(UsageError, match="aaaaaaaa, bbbbbbbb"):
         locations.source(options)
+
+
+@pytest.fixture
+def variables(service, monkeypatch):
+    for name, value in service.credential.items():
+        monkeypatch.setenv(f"AWS_{name.upper()}", value)
+
+
+@pytest.mark.usefixtures("variables")
+@pytest.mark.parametrize("ending", ["", f"/{BUCKET}", f"/{BUCKET}/"])
+def test_archives_under_a_doubled_bucket_name_are_found(service, ending):
+    def read(name=""):
+        with locations.source(
+            options_of(f"s3://{BUCKET}/home/{name}", "--endpoint", service.url + ending)
+        ).open() as file:
+            return file.read()
+
+    old, new = (schedule_child.scheduled_name(MESH, time) for time in (1, 2))
+    service.objects[f"{BUCKET}/home/{old}"] = b"old"
+    assert read() == b"old"
+    service.objects |= {f"home/{new}": b"new", f"{BUCKET}/home/{schedule_child.scheduled_name(OTHER, 3)}": b"other"}
+    assert (read(), read(new), read(old)) == (b"new", b"new", b"old")
+    service.intercept = lambda each: s3_error(403, "AccessDenied", "") if BUCKET in each.raw_query else None
+    assert read() == b"new", "with a key that is limited to the prefix"
+
+
+def test_a_service_whose_own_path_is_the_bucket_s_name_keeps_it(service):
+    settings = check_settings("s3", service.settings | {"endpoint": f"{service.url}/{BUCKET}"})
+    assert service_endpoint(settings, service.credential, "") == service.url
+    service.root = f"/{BUCKET}"
+    assert service_endpoint(settings, service.credential, "") == settings["endpoint"]
+
+
+@pytest.mark.parametrize(
+    ("bucket", "typed", "used"),
+    [
+        ("a.b", "a.b.s3.eu-west-1.amazonaws.com", "s3.eu-west-1.amazonaws.com"),
+        ("b", "b.nyc3.digitaloceanspaces.com", "nyc3.digitaloceanspaces.com"),
+        ("s3", "s3.eu-west-1.amazonaws.com", "s3.eu-west-1.amazonaws.com"),
+        ("b", "b.example.com", "b.example.com"),
+    ],
+)
+def test_a_bucket_s_subdomain_is_dropped_only_at_a_known_service(bucket, typed, used, monkeypatch):
+    monkeypatch.delattr("storage.backends.s3_endpoints.S3Backend")  # this needs no request
+    assert service_endpoint({"bucket": bucket, "endpoint": f"https://{typed}"}, {}, "") == f"https://{used}"
+
+
+@pytest.mark.parametrize("status", [403, 501, 503])
+def test_versions_that_cannot_be_deleted_are_a_warning_unless_the_failure_may_pass(service, prefix, status):
+    hidden = Response(204, b"", {"x-amz-delete-marker": "true"})
+    service.intercept = lambda each: hidden if each.method == "DELETE" else s3_error(status, "No", "")
+    with pytest.raises(RemoteUnreachable) if status == 503 else nullcontext():
+        prefix.delete("a")
+    assert ("lifecycle rule" in prefix.deletion_warning()) == (status != 503)
 
 
 def test_the_flags_take_precedence_over_the_aws_variables(monkeypatch, tmp_path):

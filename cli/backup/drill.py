@@ -1,0 +1,38 @@
+"""`backup restore --no-apps`: leaves out whatever would run an app or act on an outside service."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+
+from cli.backup.archive import Entry
+from cli.backup.sections import Context
+
+COUNTS = ("apps", "releases", "domains", "sites", "remotes", "attached_servers")
+"""The totals of an archive that a drill does not restore."""
+
+NAMED_KINDS = {"attached_server": "attached servers", "domain": "domains", "site": "sites", "remote": "remotes"}
+CERTIFICATE_SECRETS = ("acme:", "tls:")
+DESTINATIONS = "telemetry:destinations"
+
+
+def isolated(entries: Iterator[Entry], context: Context) -> Iterator[Entry]:
+    """Yield the entries that a drill restores, and then name the others."""
+    left_out: dict[str, set[str]] = {}
+    for entry in entries:
+        kind, header = entry.kind, entry.header
+        if kind in NAMED_KINDS:
+            left_out.setdefault(NAMED_KINDS[kind], set()).add(header["name"])
+        elif kind == "release":
+            left_out.setdefault("apps", set()).add(header["app"]["name"])
+        elif kind == "secret" and header["name"] == DESTINATIONS:
+            if header["value"]:
+                context.warn("--no-apps left out the telemetry destinations")
+        elif kind == "bucket_settings" and (settings := json.loads(header["settings"]))["cdn"]:
+            left_out.setdefault("CDNs of the buckets", set()).add(header["bucket"])  # a change would purge them
+            yield replace(entry, header=header | {"settings": json.dumps(settings | {"cdn": None})})
+        elif kind != "secret" or not header["name"].startswith(CERTIFICATE_SECRETS):
+            yield entry
+    for what, names in left_out.items():
+        context.warn(f"--no-apps left out the {what}: {', '.join(sorted(names))}")

@@ -1,0 +1,148 @@
+"""`freecloud backup extract`: copy a table, database, file or folder out of an archive. This needs no node."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO
+
+from cli import output
+from cli.backup import extract_files, extract_sql, locations, operations, passphrase
+from cli.backup.archive import Entry, Reader
+from cli.backup.databases_session import OWNER
+from cli.backup.extract_files import Wanted
+from cli.backup.sections import SECTIONS, Counts, unknown_entry
+from cli.storage.paths import BUCKET, size
+from mesh.errors import ConflictError, MissingError, UsageError
+
+if TYPE_CHECKING:
+    from cli.documents import BackupExtract
+
+SQL_FLAGS, FILE_FLAGS = ("table", "database", "data_only"), ("file", "folder", "bucket", "deleted")
+
+
+def run(options: argparse.Namespace, progress: Callable[[str], None], warn: Callable[[str], None]) -> BackupExtract:
+    section = _section_for(options)
+    _check_output(options, is_folder=section == "files" and options.file is None)
+    location = locations.source(options)
+    warnings: list[str] = []
+    warn = operations.recording(warn, warnings)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # unwinding removes the unfinished output
+    with location.open() as source:
+        reader = operations.read(source, partial(passphrase.existing, options))
+        entries = _entries(reader, section, progress)
+        counts = _files(options, entries, warn) if section == "files" else _sql(options, entries, warn)
+    return {
+        "location": location.name,
+        "created_at": reader.manifest["created_at"],
+        "output": options.output,
+        "counts": counts,
+        "warnings": warnings,
+    }
+
+
+def show(options: argparse.Namespace, report: BackupExtract) -> int:
+    counts = report["counts"]
+    if options.json:
+        output.result(report)
+    else:
+        if "files" in counts:
+            what = f"{output.count(counts['files'], 'file')} ({size(counts['bytes'])})"
+        else:
+            what = f"{output.count(counts['rows'], 'row')} in {output.count(counts['tables'], 'table')}"
+        where = "" if options.output == "-" else f" to {options.output}"
+        output.note(f"extracted {what}{where}, as of {report['created_at']}")
+        if "rows" in counts:
+            output.note("load it with `freecloud db restore` or psql; roles and grants are not included")
+    return 1 if counts.get("skipped") else 0
+
+
+def _section_for(options: argparse.Namespace) -> str:
+    def given(names: tuple[str, ...]) -> list[str]:
+        return [f"--{name.replace('_', '-')}" for name in names if getattr(options, name) not in (None, False)]
+
+    for name in (*SQL_FLAGS, *FILE_FLAGS, "output"):
+        if getattr(options, name) == "":
+            raise UsageError(f"--{name} is empty")
+    if not given(("table", "database", "file", "folder", "bucket")):
+        raise UsageError("nothing to extract", hint="pass --table, --database, --file, --folder or --bucket")
+    if (sql := given(SQL_FLAGS)) and (files := given(FILE_FLAGS)):
+        raise UsageError(f"{sql[0]} cannot be used with {files[0]}")
+    if options.data_only and options.table is None:
+        raise UsageError("--data-only needs --table")
+    return "databases" if sql else "files"
+
+
+def _check_output(options: argparse.Namespace, *, is_folder: bool) -> None:
+    path = Path(options.output)
+    if options.output == "-":
+        if is_folder or options.json:
+            raise UsageError(f"{'a folder' if is_folder else '--json'} needs a path as --output")
+    elif os.path.lexists(path) and not (is_folder and path.is_dir() and not any(path.iterdir())):
+        raise ConflictError(f"{path} already exists", hint=f"name a new {'or empty folder' if is_folder else 'file'}")
+    elif not path.parent.is_dir():
+        raise MissingError(f"folder {path.parent} does not exist")
+
+
+def _entries(reader: Reader, section: str, progress: Callable[[str], None]) -> Iterator[Entry]:
+    """Yield one section, and read no further. Every frame is authenticated on its own."""
+    for entry in reader.entries():
+        progress(f"reading: {reader.size_bytes >> 20} MiB")
+        if entry.section not in SECTIONS:
+            raise unknown_entry(entry)
+        if entry.section == section:
+            yield entry
+        elif SECTIONS.index(entry.section) > SECTIONS.index(section):
+            return
+
+
+def _sql(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable[[str], None]) -> Counts:
+    with _new_file(options.output) as file:
+        database = options.database or OWNER
+        return extract_sql.write_script(entries, file, database, options.table, warn, data_only=options.data_only)
+
+
+def _files(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable[[str], None]) -> Counts:
+    bucket = options.bucket or BUCKET
+    if options.file is not None:
+        with _new_file(options.output) as file:
+            return extract_files.write_file(entries, Wanted(bucket, options.file, options.deleted), file)
+    prefix = "" if options.folder in (None, "/", ".") else options.folder.removesuffix("/") + "/"
+    with _new_folder(Path(options.output)) as folder:
+        return extract_files.write_folder(entries, Wanted(bucket, prefix, options.deleted), folder, warn)
+
+
+@contextmanager
+def _new_file(name: str) -> Iterator[BinaryIO]:
+    """Yield a file that can be rewound, because an archive may hold an abandoned attempt before the real one."""
+    if name != "-":
+        with locations.File(Path(name)).create_file() as file:
+            yield file
+        return
+    with tempfile.TemporaryFile() as spool:
+        yield spool
+        spool.seek(0)
+        shutil.copyfileobj(spool, sys.stdout.buffer)
+        sys.stdout.buffer.flush()
+
+
+@contextmanager
+def _new_folder(path: Path) -> Iterator[Path]:
+    """Yield a private folder whose content moves to `path` if the block ends without an error."""
+    exists = path.is_dir()
+    with tempfile.TemporaryDirectory(".part", ".extract-", path if exists else path.parent) as beside:
+        (unfinished := Path(beside, "files")).mkdir(0o700)
+        yield unfinished
+        if not exists:
+            unfinished.rename(path)
+            return
+        for each in list(unfinished.iterdir()):
+            each.rename(path / each.name)

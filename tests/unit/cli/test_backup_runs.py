@@ -1,0 +1,119 @@
+"""Scheduled runs into a folder: the check of the disk, and incomplete archives. One section stands in for the mesh."""
+
+from __future__ import annotations
+
+import shutil
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from cli.backup import catalog, disk_marker, operations, schedule_child, sections
+from cli.backup.encryption import ArchiveKey
+from cli.backup.locations import Folder
+from cli.backup.schedule_child import Previous
+from daemon.alerts import rules
+from daemon.alerts.findings import Observation
+from daemon.backup.schedule.records import Record, Schedule, Success
+from daemon.backup.schedule.runner import Runner
+from daemon.backup.schedule.timing import NEVER_MS, finished
+from mesh.errors import FailedError
+
+KEY = ArchiveKey(bytes(16), 65536, 3, bytes(32))
+
+
+class Runs:
+    def __init__(self, path: Path) -> None:
+        path.mkdir()
+        self.path, self.folder = path, Folder(path)
+        self.record = Record(Schedule(str(path), NEVER_MS // 1000, "", 2, "n", 0), 0)
+
+    def save(self, archive, context):
+        self._during(context)
+        return {}
+
+    def run(self, during=lambda context: None) -> str:
+        self._during, last, marker = during, self.record.success, self.record.schedule.marker
+        previous = Previous(last.name, last.last_complete) if last else Previous()
+        made = schedule_child.back_up(
+            self.folder, KEY, None, self.path.parent, keep=2, previous=previous, marker=marker
+        )
+        success = Success("n", 0, 0, made["location"], 0, made["warnings"], made["last_complete"])
+        self.record = finished(self.record, success, made["marker"])
+        return success.name
+
+    def kept(self) -> list[str]:
+        return [each.name for each in catalog.archives(self.folder.files())]
+
+    def unmount(self) -> Path:
+        away = self.path.rename(self.path.with_name("away"))
+        self.path.mkdir()
+        return away
+
+    def alerts(self) -> list[tuple[str, str]]:
+        runner, seen = Runner(SimpleNamespace(identity=SimpleNamespace(node_id="n"))), Observation()
+        runner._record = lambda: self.record
+        rules.check_backup(seen, runner.problem())
+        return [(each.code, each.summary) for each in seen.found.values()]
+
+
+@pytest.fixture
+def runs(tmp_path, monkeypatch):
+    made, clock = Runs(tmp_path / "disk"), count(1000)
+    monkeypatch.setattr(sections, "SECTIONS", ("apps",))
+    monkeypatch.setattr(sections, "load", lambda name: made)
+    monkeypatch.setattr(operations, "mesh_id", lambda client: "aaaaaaaa1111")
+    monkeypatch.setattr(schedule_child, "time", SimpleNamespace(time=lambda: next(clock), monotonic=lambda: 0.0))
+    return made
+
+
+def omit(context):
+    context.warn("something harmless")
+    context.warn_of_omission("a source is missing")
+
+
+def test_only_the_disk_that_was_set_is_written_to(runs):
+    first = runs.run()
+    assert disk_marker.mark(runs.folder) == runs.record.schedule.marker
+    away = runs.unmount()
+    for _ in ("a bare mount point", "the disk of another schedule"):
+        with pytest.raises(FailedError, match="is not on the disk"):
+            runs.run()
+        assert runs.kept() == []
+        disk_marker.mark(runs.folder)
+    shutil.rmtree(runs.path)
+    shutil.copytree(away, runs.path)  # as after replugging, only the content is the same
+    assert [first, runs.run()] == runs.kept()
+
+
+def test_a_disk_that_leaves_during_a_run_fails_it(runs):
+    with pytest.raises(FailedError, match="is not on the disk"):
+        runs.run(lambda context: runs.unmount())
+    assert runs.folder.files() == {}
+
+
+def test_a_schedule_without_a_marker_adopts_the_folder_with_its_archives(runs):
+    unmarked = runs.record.schedule
+    runs.run()
+    runs.folder.delete(runs.record.schedule.marker)
+    runs.record = Record(unmarked, 0, success=runs.record.success)
+    away = runs.unmount()
+    with pytest.raises(FailedError, match="none of the earlier archives"):
+        runs.run()
+    away.rename(runs.path)
+    runs.run()
+    assert runs.record.schedule.marker in runs.folder.files()
+
+
+def test_incomplete_archives_open_the_alert_and_push_out_no_complete_one(runs):
+    complete = [runs.run(lambda context: context.warn("something harmless")) for _ in range(3)]
+    assert (runs.kept(), runs.alerts()) == (complete[1:], [])
+    partial = [runs.run(omit) for _ in range(3)]
+    assert runs.kept() == complete[1:] + partial[1:]
+    assert runs.alerts() == [("backup-failed", "the scheduled backup is incomplete: a source is missing")]
+    for name in partial:  # as an earlier release leaves them
+        runs.folder.delete(catalog.flag_of(name))
+    mended = runs.run()
+    assert (runs.kept(), runs.alerts()) == ([complete[2], partial[2], mended], [])
+    assert {mended, runs.run(), runs.record.schedule.marker} == set(runs.folder.files())

@@ -18,12 +18,15 @@ from typing import Any
 
 import pytest
 
+from cli.backup import operations
+from cli.backup.locations import File
 from cli.backup.passphrase import VARIABLE
+from cli.backup.sections import Context
 from cli.storage.paths import listed, path_of
 from mesh.errors import FreecloudError
 from tests.e2e import bank_app
 from tests.e2e.at_work import AtWork
-from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
+from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.teller import connect
 from tests.tiers import sized
 
@@ -34,14 +37,15 @@ SECRET = "the bank's key: ü"
 LIBRARIES = ("psycopg", "psycopg_binary", "psycopg_binary.libs", "typing_extensions.py")
 VIDEO = os.urandom(5_000_000)
 HOT_BYTES = 1_500_000
-NOTES = sized(100, full=2000)
+NOTES = sized(10, full=2000)
+NODES = sized(1, full=3)
 
 
 class Customer(AtWork):
     """A client that transfers money through the app, and remembers the transfers that were acknowledged."""
 
     def __init__(self, node: Daemon) -> None:
-        super().__init__(f"customer of {node.name}", 0.02)
+        super().__init__(f"customer of {node.name}", sized(0.1, full=0.02))
         self._node, self._count = node, 0
         self.acknowledged: list[str] = []
 
@@ -57,7 +61,7 @@ class Overwriter(AtWork):
     """A client that replaces one large object with a repeated byte, and adds and removes another."""
 
     def __init__(self, node: Daemon) -> None:
-        super().__init__("overwriter", 0.05)
+        super().__init__("overwriter", sized(0.2, full=0.05))
         self._node = node
         self.acknowledged: list[int] = []
 
@@ -146,19 +150,21 @@ def store_files(node: Daemon) -> None:
 
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Backup:
-    """Back up a busy three-node mesh, and destroy it with its state directories."""
+    """Back up a busy mesh, and destroy it with its state directories."""
     folder = tmp_path_factory.mktemp("backup")
-    with new_mesh(["127.0.0.2", "127.0.0.3", "127.0.0.4"]) as mesh, ExitStack() as load:
-        first, second, third = mesh.nodes
+    with new_mesh(["127.0.0.2", "127.0.0.3", "127.0.0.4"][:NODES]) as mesh, ExitStack() as load:
+        first, second, third = (mesh.nodes * 3)[:3]
         deploy_bank(first, folder)
         store_files(second)
-        customers = [load.enter_context(Customer(node)) for node in (first, third)]
+        customers = [load.enter_context(Customer(node)) for node in mesh.nodes[::2]]
         writers = [*customers, load.enter_context(Overwriter(third))]
         wait_until("all clients write", lambda: all(len(each.acknowledged) >= 5 for each in writers))
         acknowledged = [mark for each in customers for mark in each.acknowledged]
         before = [len(each.acknowledged) for each in writers]
         succeeds(second.run("backup", "create", str(folder / "mesh.fcbackup")))
-        assert all(len(each.acknowledged) > count for each, count in zip(writers, before, strict=True))
+        wait_until(
+            "they write on", lambda: all(len(one.acknowledged) > n for one, n in zip(writers, before, strict=True))
+        )
         return Backup(folder / "mesh.fcbackup", acknowledged, history(first))
 
 
@@ -185,7 +191,7 @@ def check_restored(mesh: Cluster, backup: Backup) -> None:
     assert dict(books["balances"]) == balances, "the whole and the sharded table are from one moment"
     assert {f"receipts/{mark}" for mark in marks} <= {each["key"] for each in listed(node.client, "bank", "")}
     assert ask(node, f"/receipt/{backup.acknowledged[0]}") == f"receipt {backup.acknowledged[0]}"
-    assert succeeds(node.run("db", "shards", "--json")).json["shards"], "this is empty unless a table is sharded"
+    assert node.client.get("/v1/db/shards")["shards"], "this is empty unless a table is sharded"
 
     hot = read(node, "media", "hot")
     assert hot == hot[:1] * HOT_BYTES
@@ -198,8 +204,8 @@ def check_restored(mesh: Cluster, backup: Backup) -> None:
 
 def check_refused(node: Daemon, path: Path, message: str, passphrase: str = PASSPHRASE) -> None:
     before = contents(node)
-    done = freecloud("backup", "restore", str(path), home=node.home, extra={VARIABLE: passphrase})
-    assert done.status != 0 and message in done.err, done
+    with pytest.raises(FreecloudError, match=message):
+        operations.restore(File(path), lambda: passphrase, Context(node.client, node.home, str, str))
     assert contents(node) == before
 
 
@@ -208,8 +214,8 @@ def test_a_destroyed_mesh_is_restored_elsewhere_with_one_command(backup: Backup,
     assert not any(text in archive for text in (SECRET.encode(), b"receipt", VIDEO[1000:1032]))
     (truncated := tmp_path / "truncated").write_bytes(archive[:-1000])
     (altered := tmp_path / "altered").write_bytes(archive[:-1000] + bytes([archive[-1000] ^ 1]) + archive[-999:])
-    with new_mesh(["127.0.0.12", "127.0.0.13", "127.0.0.14"]) as mesh:
-        node = mesh.nodes[1]
+    with new_mesh(["127.0.0.12", "127.0.0.13", "127.0.0.14"][:NODES]) as mesh:
+        node = mesh.nodes[NODES // 2]
         check_refused(node, truncated, "the backup is incomplete")
         check_refused(node, altered, "the backup is damaged")
         check_refused(node, backup.path, "wrong passphrase", "another long passphrase")

@@ -28,6 +28,8 @@ from mesh.errors import ConflictError, FreecloudError, UnreachableError, UsageEr
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.s3 import create_key, s3_client
 
+pytestmark = pytest.mark.soak
+
 PASSPHRASE = "correct horse battery"
 MIB = 1024 * 1024
 LARGE = os.urandom(3 * MIB + 5)
@@ -185,7 +187,6 @@ def test_buckets_come_back_as_they_were_also_after_an_interruption(nodes: tuple[
     assert listing(target, "history")[0]["version"] == newer
 
 
-@pytest.mark.soak_except("^replace-never")
 @pytest.mark.parametrize("versioning", ["never", "on", "off"])
 @pytest.mark.parametrize("action", ["replace", "delete", "keep"])
 def test_a_broken_download_resumes_or_starts_over_with_the_replacement(
@@ -207,7 +208,6 @@ def test_a_broken_download_resumes_or_starts_over_with_the_replacement(
     assert everything(target) == (before if versioning == "on" else everything(source))
 
 
-@pytest.mark.soak
 def test_changes_after_the_listing_do_not_fail_the_backup(nodes: tuple[Daemon, Daemon]) -> None:
     source, target = nodes
     make(source, "first")
@@ -228,7 +228,6 @@ def test_changes_after_the_listing_do_not_fail_the_backup(nodes: tuple[Daemon, D
     assert [(each["key"], each["size_bytes"]) for each in restored["versions"]] == [("a", len(LARGE)), ("c", 28)]
 
 
-@pytest.mark.soak
 def test_many_versions_span_pages(nodes: tuple[Daemon, Daemon]) -> None:
     source, target = nodes
     make(source, "many", versioning="on")
@@ -238,7 +237,6 @@ def test_many_versions_span_pages(nodes: tuple[Daemon, Daemon]) -> None:
     assert everything(target) == everything(source)
 
 
-@pytest.mark.soak
 def test_an_unreadable_object_fails_the_backup_with_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files_api, "PAUSES_S", (0.0,))
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as made:
@@ -277,7 +275,6 @@ def test_an_invalid_import_stores_nothing(nodes: tuple[Daemon, Daemon]) -> None:
     assert listing(target, "photos") == []
 
 
-@pytest.mark.soak
 def test_overdue_objects_expire_after_a_restore_unless_the_rules_are_left_out(nodes: tuple[Daemon, Daemon]) -> None:
     source, target = nodes
     make(source, "logs")

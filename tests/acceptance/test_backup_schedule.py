@@ -1,4 +1,4 @@
-"""Backups to S3 buckets and on a schedule, with real daemons."""
+"""Backups to S3 buckets and on a schedule, and a drill, with real daemons."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ from tests.e2e.garage import garage, needs_garage
 from tests.e2e.s3 import create_key, endpoint_of
 from tests.e2e.s3_multipart_double import S3MultipartDouble
 from tests.e2e.storage_double import BUCKET, Request, Response
+from tests.providers.double import NO_PROVIDERS
+from tests.tools import archives, homes
 
 PASSPHRASE = "correct horse battery"
 URL = f"s3://{BUCKET}/our home/"
@@ -36,13 +38,18 @@ PATH = "/v1/backup/schedule"
 @contextmanager
 def new_mesh(count: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as mesh:
+        mesh.environment = dict(NO_PROVIDERS)
         mesh.start(count)
         yield mesh
 
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[Daemon]:
+    """A node that holds a drill of a released archive."""
     with new_mesh(1) as mesh:
+        words = "backup", "restore", str(min(archives.ARCHIVES.glob("*.fcbackup"))), "--no-apps"
+        done = freecloud(*words, home=mesh.nodes[0].home, extra={"FREECLOUD_BACKUP_PASSPHRASE": archives.PASSPHRASE})
+        assert done.status == 0 and "left out the apps: filer, revived" in done.err, done.err
         yield mesh.nodes[0]
 
 
@@ -63,6 +70,15 @@ def schedule_of(node: Daemon) -> dict[str, Any]:
 
 def problems(node: Daemon) -> list[str]:
     return [each for each in node.status()["warnings"] if "scheduled backup" in each]
+
+
+def test_a_drill_restores_the_data_and_nothing_that_acts_outside(node: Daemon) -> None:
+    for path in ("apps", "db/instances", "remotes", "sites", "domains"):
+        assert node.client.get(f"/v1/{path}")[path.removeprefix("db/")] == []
+    assert node.client.get("/v1/telemetry")["destinations"] == []
+    assert node.client.get("/v1/backup/restore")["archive_id"] is None
+    assert node.client.post("/v1/db/query", {"sql": "SELECT count(*) FROM orders"})["rows"] == [[4]]
+    assert b"".join(node.client.content("GET", path_of("files", "letter.txt"))) == homes.FILES["letter.txt"]
 
 
 def test_a_scheduled_backup_reaches_the_bucket_and_replaces_the_oldest(node: Daemon) -> None:

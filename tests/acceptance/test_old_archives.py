@@ -113,6 +113,7 @@ def test_the_archives_have_every_kind_of_entry() -> None:
     assert stored == KINDS, "commit, and run `python -m tests.tools.archives HEAD`"
 
 
+@pytest.mark.soak_except("^level-21")
 @pytest.mark.parametrize("fixture", FIXTURES, ids=lambda fixture: fixture.stem)
 def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Path) -> None:
     printed = run(node, "backup", "restore", str(fixture), "--json")
@@ -124,16 +125,3 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
     check_databases(node)
     check_files(node)
     check_apps(node)
-
-
-@pytest.mark.soak
-def test_a_drill_restores_the_data_and_nothing_that_acts_outside(node: Daemon) -> None:
-    report = json.loads(run(node, "backup", "restore", str(FIXTURES[-1]), "--no-apps", "--json"))
-    assert report["counts"]["apps"] == 0 and any(APP in each for each in report["warnings"])
-    for path in ("apps", "db/instances", "remotes", "sites", "domains"):
-        assert node.client.get(f"/v1/{path}")[path.removeprefix("db/")] == []
-    assert node.client.get("/v1/telemetry")["destinations"] == []
-    assert node.client.get("/v1/backup/schedule") == {"schedule": None}
-    assert node.client.get("/v1/backup/restore")["archive_id"] is None
-    assert {key: read_object(node, key) for key in homes.FILES} == homes.FILES
-    check_databases(node)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import shutil
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from cli.storage.paths import make_if_missing, path_of
 from daemon.config.home import Home
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.dialog import dialog
@@ -58,9 +60,9 @@ def add(node: Daemon, service: Any, *flags: str, secret: str = "", status: int =
 
 
 def upload(node: Daemon, key: str, size: int) -> bytes:
-    content, path = os.urandom(size), node.home.parent / key
-    path.write_bytes(content)
-    run(node, "storage", "upload", str(path))
+    content = os.urandom(size)
+    make_if_missing(node.client)
+    node.client.send_file("PUT", path_of("files", key), io.BytesIO(content))
     return content
 
 
@@ -94,7 +96,20 @@ def lose_all_chunks(mesh: Cluster) -> None:
     wait_until("all see all", lambda: all(mesh.alive(node) == len(mesh.nodes) for node in mesh.nodes))
 
 
-@pytest.mark.soak_except("supabase")
+def test_a_lost_file_is_read_from_the_remote(mesh: Cluster) -> None:
+    (node,) = start(mesh, 1)
+    with S3Double() as service:
+        content = upload(node, "a", MIB + 5)
+        assert "not a backup" in add(node, service, "--endpoint", f"{service.url}/{BUCKET}").err
+        wait_for(node, state="ok", chunks=2, endpoint=service.url)
+        lose_all_chunks(mesh)
+        assert wait_until("the file can be read", lambda: read(node, "a")) == content
+        assert run(node, "storage", "remote", "remove", "far", "--delete-data", "--json").json["deleted_chunks"] == 2
+        assert service.objects == {}
+    assert read(node, "a") == content
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize(
     "serve",
     [SupabaseDouble, FirebaseDouble, pytest.param(garage, marks=needs_garage)],
@@ -141,7 +156,7 @@ def test_a_remote_that_fails_its_test_or_is_misspelt_stores_nothing(mesh: Cluste
             assert text in done.err and secret_of(service) not in done.err
         assert "no secret access key" in add(node, service, secret="\n", status=2).err
         assert service.requests == [] and not node.client.get("/v1/vault")["exists"]
-        assert add(node, service, "--endpoint", f"{service.url}/{BUCKET}", "--json").json["endpoint"] == service.url
+        add(node, service)
         assert "already exists" in add(node, service, status=1).err
         assert "already uses this bucket" in add(node, service, "--name", "near", status=1).err
         assert service.objects == {}

@@ -38,6 +38,11 @@ RESPONSES = (
     b"<EncodingType>url</EncodingType><Contents><Key>a%2Fb</Key><Size>1</Size></Contents></ListBucketResult>",
     b"200 <ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
     b"200 <ListBucketResult/>",
+    *(
+        b"200 <ListVersionsResult><IsTruncated>%s</IsTruncated><DeleteMarker><Key>%s</Key><IsLatest>true</IsLatest>"
+        b"</DeleteMarker><Version><Key>a</Key><VersionId>1</VersionId></Version></ListVersionsResult>" % each
+        for each in ((b"true", b"a"), (b"false", b"a"), (b"false", b"b"))
+    ),
     b"404 <Error><Code>NoSuchKey</Code></Error>",
     b"400 <Error><Code>AuthorizationHeaderMalformed</Code><Region>garage</Region></Error>",
     b"403 <Error><Code>RequestTimeTooSkewed</Code><Message>m</Message></Error>",
@@ -63,15 +68,19 @@ def settings(raw: bytes) -> None:
 
 
 def response(raw: bytes) -> None:
-    reply = Reply(int(raw[:3]) if raw[:3].isdigit() else 200, HEADERS, raw[4:])
+    headers = HEADERS | ({"x-amz-delete-marker": "true"} if b"Versions" in raw else {})
+    reply = Reply(int(raw[:3]) if raw[:3].isdigit() else 200, headers, raw[4:])
     for backend in _backends():
         (backend.http if isinstance(backend, S3Backend) else backend._http).send = lambda *_: reply
+        if isinstance(backend, S3Backend):
+            backend._is_versioned = False
         for call in (backend.get, backend.delete):
             with suppress(BackendError):
                 call("a")
         with suppress(BackendError):
             backend.put("a", b"1")
         try:
+            list(islice(backend.hidden(""), 100))
             list(islice(backend.list(""), 100))
         except BackendError as error:
             assert str(error).isprintable()

@@ -99,7 +99,8 @@ class Evictor:
 
 def _never_ran(view: ClusterView) -> Mapping[str, list[Assignment]]:
     unproven = (app for app in view.apps.values() if app.state is not ReleaseState.STABLE and not app.previous_stable)
-    found: dict[str, list[Assignment]] = {name: [] for name in sorted(app.name for app in unproven)}
+    readable = sorted(app.name for app in unproven if view.manifest_of(app.name, app.current) is not None)
+    found: dict[str, list[Assignment]] = {name: [] for name in readable}
     for replica in view.assignments.values():
         if replica.app in found and not view.is_gone(replica.node):
             found[replica.app].append(replica)

@@ -260,9 +260,7 @@ def test_a_first_release_that_fails_stays_and_is_explained_by_its_last_words(fai
     def explained() -> bool:
         told = worked(app.apps("why"))
         return (
-            "backing-off, restarted" in told
-            and "restarting in" in told
-            and ": boom" in told.partition("last log line of")[2]
+            "is backing-off" in told and "restarting in" in told and ": boom" in told.partition("last log line of")[2]
         )
 
     wait_until("a crash loop to be explained", explained)

@@ -118,6 +118,13 @@ def test_an_evicted_app_returns_after_a_pause_or_a_restart(cluster: Cluster, is_
     assert cluster.state("broken") is ReleaseState.STABLE
 
 
+def test_an_app_whose_release_cannot_be_read_is_left_alone(cluster: Cluster) -> None:
+    deploy(cluster, BROKEN, is_broken=True)
+    key = "broken", cluster.deploy(BROKEN)
+    cluster.facts.releases[key] = replace(cluster.facts.releases[key], manifest=b"")
+    assert not cluster.plan().entries
+
+
 def test_a_restart_needs_no_room_for_a_second_replica(cluster: Cluster) -> None:
     deploy(cluster, BROKEN, is_broken=True)
     assert cluster.say(for_runs(RestartApp("broken")))

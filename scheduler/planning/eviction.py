@@ -113,4 +113,6 @@ def _never_ran(view: ClusterView) -> Mapping[str, list[Assignment]]:
 
 def _may_serve(view: ClusterView, replica: Assignment) -> bool:
     condition = condition_of(view, replica)
+    if condition is Condition.STARTING:
+        return replica in view.seen.presumed_serving
     return condition is Condition.HEALTHY or (condition is Condition.UNSEEN and not view.is_asleep(replica.node))

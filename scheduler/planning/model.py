@@ -98,6 +98,7 @@ class Sightings:
     run_nodes_gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
     first_failures: Mapping[str, FirstFailure] = field(default_factory=dict)  # by app, during its rollout
     pauses: Mapping[str, Pause] = field(default_factory=dict)  # by app
+    presumed_serving: frozenset[Assignment] = frozenset()  # healthy once or older than this leader; no failure since
 
 
 LONG_SEEN = Sightings(led_since=-inf)

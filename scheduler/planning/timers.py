@@ -48,7 +48,22 @@ def observe(before: Sightings, view: ClusterView) -> Sightings:
         assignments=dict(view.assignments),
         first_failures=_first_failures(before, view),
         pauses=_pauses(before, view),
+        presumed_serving=_presumed_serving(before, view),
     )
+
+
+def _presumed_serving(before: Sightings, view: ClusterView) -> frozenset[Assignment]:
+    """Remember which replicas may serve, because a restarted daemon reports even those as starting."""
+    is_first_look = view.now <= before.led_since
+
+    def may_serve(replica: Assignment) -> bool:
+        condition = condition_of(view, replica)
+        if condition in (Condition.STARTING, Condition.UNSEEN, Condition.GONE):
+            return is_first_look or replica in before.presumed_serving
+        return condition is Condition.HEALTHY
+
+    unstable = {app.name for app in view.apps.values() if app.state is not ReleaseState.STABLE}
+    return frozenset(each for each in view.assignments.values() if each.app in unstable and may_serve(each))
 
 
 def _gone(before: Sightings, view: ClusterView) -> Mapping[NodeId, Gone]:

@@ -101,6 +101,22 @@ def test_other_apps_keep_their_room(cluster: Cluster, case: str) -> None:
     assert list(cluster.facts.assignments) == ["broken-1"]
 
 
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_an_app_that_serves_in_part_survives_a_daemon_restart(cluster: Cluster, is_leader: bool) -> None:
+    assert deploy(cluster, replace(BROKEN, replicas=2)) is ReleaseState.FAILED
+    cluster.deploy(GOOD)
+    cluster.health.clear()  # an adopted replica is starting until its next health check
+    if is_leader:
+        cluster.new_leader()
+    for _ in range(2):
+        cluster.act()
+        cluster.now += 1
+    assert list(cluster.facts.assignments) == ["broken-1"]
+    cluster.broken.add(("broken", 1))
+    cluster.settle()
+    assert list(cluster.facts.assignments) == ["good-1"]
+
+
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_an_evicted_app_returns_after_a_pause_or_a_restart(cluster: Cluster, is_restarted: bool) -> None:
     cluster.restarts["broken-1"] = 9

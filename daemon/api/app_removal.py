@@ -10,6 +10,7 @@ from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.replica_secrets import role_of
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
+from mesh.errors import DamagedError, MissingError
 from scheduler.manifest.manifest import DATABASE, bucket_secret
 from scheduler.shared_databases import check_removable
 
@@ -27,7 +28,7 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
     effects: RemovalEffects = {
         "replicas": [replica["id"] for replica in app["placed"]],
         "releases": [release["release"] for release in app["releases"]],
-        "secrets": sorted(secrets.read(name)),
+        "secrets": secret_names(secrets, name),
         "domains": sorted(domain for domain, owner in custom_domains(state).items() if owner == name),
         "cron_jobs": [job["name"] for job in app["cron"]],
         "database_role": role_of(name) if DATABASE + name in state.secrets else None,
@@ -37,3 +38,11 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
     if sites := site_documents(state, name):
         preview["sites"] = sites
     return preview
+
+
+def secret_names(secrets: AppSecrets, app: str) -> list[str]:
+    """Name an app's secrets. Unreadable ones must not prevent its removal, which is the only way to delete them."""
+    try:
+        return sorted(secrets.read(app))
+    except (DamagedError, MissingError):
+        return ["(cannot be decrypted)"]

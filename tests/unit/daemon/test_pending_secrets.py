@@ -13,12 +13,13 @@ import trio
 
 from consensus.ledger.ledger_entries import Entry, PutRelease, PutSecret, RemoveApp, SetApp
 from consensus.ledger.records import Assignment, Release, ReleaseState
+from daemon.api.app_removal import secret_names
 from daemon.backup.releases import check_secret_level
 from daemon.secrets.app_secrets import AppSecrets, expand_app_secrets, remove_app_secrets
 from daemon.secrets.keys import DATA, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.untrusted.order_contents import orders_for
-from mesh.errors import ConflictError, DeadlineError, ExhaustedError, MissingError, UpgradeNeeded
+from mesh.errors import ConflictError, DamagedError, DeadlineError, ExhaustedError, MissingError, UpgradeNeeded
 from mesh.security.identity import create_identity
 from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import with_pending_secrets
@@ -177,3 +178,14 @@ def test_a_mesh_with_older_nodes_does_not_restore_batches() -> None:
     check_secret_level(three_members(), "env:shop")
     with pytest.raises(UpgradeNeeded, match="need 22"):
         check_secret_level(three_members(), "env:shop:1")
+
+
+async def test_damaged_secrets_do_not_prevent_a_removal(shop: Shop) -> None:
+    assert secret_names(shop.store, "shop") == ["EXTRA", "MODE"]
+    record = shop.state.secrets["env:shop"]
+    shop.ledger.script.say(PutSecret(replace(record, ciphertext=record.ciphertext[::-1]), record.mark))
+    with pytest.raises(DamagedError):
+        shop.store.read("shop")
+    assert secret_names(shop.store, "shop") == ["(cannot be decrypted)"]
+    await remove_app_secrets(shop.ledger, "shop", deadline=inf)
+    assert not shop.store.apps()

@@ -74,7 +74,7 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import backup_homes, homes, s3_homes, sql_homes
+from tests.tools import backup_homes, deploy_homes, homes, s3_homes, sql_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -120,6 +120,10 @@ def has_s3(fixture: Path) -> bool:
 
 def has_sql_objects(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= sql_homes.SQL_OBJECTS_LEVEL
+
+
+def has_pending_secrets(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= deploy_homes.PENDING_LEVEL
 
 
 def has_backups(fixture: Path) -> bool:
@@ -336,6 +340,9 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     secrets = SealedSecrets(ledger, KeyHolder(me))
     assert {name: secrets.plain(name).decode() for name in homes.SECRETS} == homes.SECRETS
     apps = [s3_homes.APP] * has_s3(fixture) + ["napper"] * has_telemetry(fixture) + ["site"] * has_site(fixture)
+    if has_pending_secrets(fixture):
+        apps.append(deploy_homes.APP)
+        assert decode_manifest(state.releases[deploy_homes.APP, 1].manifest).stop.grace_s == 7
     assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
@@ -466,6 +473,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         check_telemetry(node)
     if has_backups(fixture):
         backup_homes.check_backups(node)
+    if has_pending_secrets(fixture):
+        deploy_homes.check_pending_secrets(node)
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

@@ -13,6 +13,7 @@ import pytest
 
 from daemon.config.home import Home
 from daemon.version import FEATURE_LEVEL, VERSION
+from tests.acceptance.test_mixed_versions import older
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 from tests.e2e.filer import BUCKETS, Filer
@@ -20,6 +21,8 @@ from tests.e2e.inserter import Inserter
 from tests.e2e.steady import MIXED, copy_with
 from tests.e2e.steady_client import Shot, SteadyClient
 from tests.e2e.teller import connect
+from tests.earlier import SECOND_RELEASE
+from tests.tools.deploy_homes import APP, check_pending_secrets, deploy_word
 
 pytestmark = [pytest.mark.soak, pytest.mark.deadline(900)]
 
@@ -109,3 +112,18 @@ def test_a_rolling_upgrade_under_load_loses_nothing_and_shows_its_progress(mesh:
     print(*failed, sep="\n")
     # The released daemon cuts the responses that pass through it. The ingress cannot repeat those, nor a POST.
     assert not [str(shot) for shot in failed if shot.wish.method == "GET" and not shot.torn]
+
+
+def test_values_become_pending_once_every_node_is_upgraded(mesh: Cluster, tmp_path: Path) -> None:
+    mesh.environment = older(tmp_path / "older", SECOND_RELEASE)
+    first, second = mesh.start(2)
+    deploy_word(first, tmp_path, "early", "replicas: 2")
+    upgrade(first)
+    wait_until("both nodes are alive", lambda: mesh.alive(first) == mesh.alive(second) == 2)
+    assert "the old release gets these values too" in deploy_word(first, tmp_path, "right")
+    assert "need a newer version" in first.run("secrets", "set", "A=1", "--app", APP, "--pending").err
+    upgrade(second)
+    wait_until("the upgrade is over", lambda: second.status()["mesh"]["feature_level"] == FEATURE_LEVEL)
+    assert "stay pending" in deploy_word(second, tmp_path, "wrong")
+    assert first.run("apps", "restart", APP).status == 0
+    check_pending_secrets(first)

@@ -20,6 +20,7 @@ from tests.e2e.sql import ask
 from tests.earlier import ROOT, unpack
 from tests.tools import backup_homes, homes
 from tests.tools.backup_homes import PASSPHRASE, run
+from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.s3_homes import use_s3
 from tests.tools.sql_homes import use_sql_objects
 
@@ -71,7 +72,7 @@ def fill(node: Daemon, folder: Path) -> None:
     for statement in (*homes.STATEMENTS, *ACCESS):
         ask(node, statement)
     use_sql_objects(node)
-    homes.use_shards(node, folder)
+    homes.use_shards(node, folder, [node])
     ask(node, homes.BUFFERED)
 
 
@@ -98,6 +99,8 @@ def make(commit: str) -> Path:
             homes.running(node),
         ):
             fill(node, folder)
+            if level >= PENDING_LEVEL:
+                use_pending_secrets(node, folder)
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"

@@ -46,6 +46,7 @@ from tests.providers.double import cloud
 from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
 from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
+from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
 
@@ -251,6 +252,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_providers(node, folder)
     if level >= S3_LEVEL and kind == "level":
         use_s3(node, folder)
+    if level >= PENDING_LEVEL and kind == "level":
+        use_pending_secrets(node, folder)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")

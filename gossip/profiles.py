@@ -38,7 +38,7 @@ RETRANSMIT_FACTOR = 4
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """One node's intervals and timeouts. Every time in seconds; every interval is stretched by local health where noted."""
+    """One node's intervals and timeouts, in seconds. Local health stretches them where noted."""
 
     name: str
     probe_interval_s: float  # one member probed per interval; × (awareness + 1)

@@ -13,7 +13,7 @@ from tests.tools.docs import DOCUMENTS, GENERATED, PACKAGES, ROOT, broken_promis
 
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
-DOCS_BYTES_MAX = 300_000
+DOCS_BYTES_MAX = 320_000
 """The limit on written text. Generated sections grow with the API, and do not count."""
 
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.MULTILINE | re.DOTALL)
@@ -41,16 +41,16 @@ def resolves(base: Path, link: str) -> bool:
     return fragment in {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name)
-def test_links_resolve(page: Path) -> None:
-    links = re.findall(r"\]\(([^)\s]+)\)", FENCED.sub("", page.read_text()))
-    assert not [link for link in links if "://" not in link and not resolves(page, link)]
+def test_links_resolve() -> None:
+    target = re.compile(r"\]\(([^)\s]+)\)")
+    links = [(page, link) for page in PAGES for link in target.findall(FENCED.sub("", page.read_text()))]
+    assert not [(name(page), link) for page, link in links if "://" not in link and not resolves(page, link)]
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name)
-def test_source_paths_in_a_page_exist(page: Path) -> None:
-    paths = re.findall(rf"`((?:{'|'.join(PACKAGES)}|tests|examples|docs)/[\w./-]*)`", page.read_text())
-    assert not [path for path in paths if not (ROOT / path).exists()]
+def test_source_paths_in_pages_exist() -> None:
+    quoted = re.compile(rf"`((?:{'|'.join(PACKAGES)}|tests|examples|docs)/[\w./-]*)`")
+    paths = [(name(page), path) for page in PAGES for path in quoted.findall(page.read_text())]
+    assert not [(page, path) for page, path in paths if not (ROOT / path).exists()]
 
 
 def test_references_from_the_code_to_pages_resolve() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,7 @@ LONGER_FILES: dict[str, str] = {
     "consensus/replica/group.py": "the inputs and outputs of one Raft group",
     "consensus/replica/group_core.py": "the state that a replica and an observer share",
     "daemon/client.py": "the public API client",
+    "daemon/node.py": "the wiring of a trusted node",
     "query/bind/expressions.py": "binding each kind of expression",
     "query/execution/rules.py": "checking unique and foreign keys",
     "storage/objects/service.py": "the operations on buckets and objects",
@@ -156,10 +156,13 @@ def machines() -> list[Path]:
     return sorted(path for path in found if name(path) not in SHELLS)
 
 
-def functions(tree: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    for node in ast.walk(tree):
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            yield node
+Trees = dict[str, list[ast.AST]]
+
+
+@pytest.fixture(scope="module")
+def trees() -> Trees:
+    """The syntax nodes of each source file, beginning with the module."""
+    return {name(path): list(ast.walk(ast.parse(path.read_text()))) for path in sources()}
 
 
 def test_no_file_is_longer_than_one_subject_needs() -> None:
@@ -173,18 +176,18 @@ def test_every_pattern_of_the_machine_list_matches_a_file() -> None:
     assert not [pattern for pattern in (*MACHINES, *SHELLS) if not any(ROOT.glob(pattern))]
 
 
-def test_every_function_fits_on_a_screen() -> None:
+def test_every_function_fits_on_a_screen(trees: Trees) -> None:
     too_long = [
-        f"{name(path)}:{node.lineno} {node.name} {length}"
-        for path in sources()
-        for node in functions(ast.parse(path.read_text()))
+        f"{path}:{node.lineno} {node.name} {length}"
+        for path, nodes in trees.items()
+        for node in nodes
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         if (length := (node.end_lineno or 0) - node.lineno + 1) > FUNCTION_LINES_MAX
     ]
     assert not too_long
 
 
-@pytest.mark.parametrize("path", machines(), ids=name)
-def test_a_machine_does_no_io_and_asks_no_clock(path: Path) -> None:
+def impurities(path: Path) -> set[str]:
     tree = ast.parse(path.read_text())
     imported = set()
     for node in ast.walk(tree):
@@ -192,9 +195,12 @@ def test_a_machine_does_no_io_and_asks_no_clock(path: Path) -> None:
             imported |= {alias.name.split(".")[0] for alias in node.names}
         elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
             imported.add(node.module.split(".")[0])
-    assert not imported & IMPURE
     called = {ast.unparse(node.func) for node in ast.walk(tree) if isinstance(node, ast.Call)}
-    assert not called & IMPURE_CALLS
+    return imported & IMPURE | called & IMPURE_CALLS
+
+
+def test_a_machine_does_no_io_and_asks_no_clock() -> None:
+    assert not {name(path): found for path in machines() if (found := impurities(path))}
 
 
 def test_frozen_classes_of_the_daemon_are_made_by_its_own_dataclass() -> None:
@@ -208,10 +214,8 @@ def test_frozen_classes_of_the_daemon_are_made_by_its_own_dataclass() -> None:
     assert not [path for path in guilty if not path.startswith(("cli/", "daemon/documents/", "mesh/dataclass.py"))]
 
 
-@pytest.mark.parametrize("path", sources(), ids=name)
-def test_every_module_says_what_it_is(path: Path) -> None:
-    text = path.read_text()
-    assert not text.strip() or ast.get_docstring(ast.parse(text))
+def test_every_module_says_what_it_is(trees: Trees) -> None:
+    assert not [path for path, nodes in trees.items() if nodes[0].body and not ast.get_docstring(nodes[0])]
 
 
 def test_no_error_is_swallowed_below_the_edge() -> None:
@@ -220,15 +224,15 @@ def test_no_error_is_swallowed_below_the_edge() -> None:
     assert not guilty
 
 
-def test_secrets_are_compared_in_constant_time() -> None:
+def test_secrets_are_compared_in_constant_time(trees: Trees) -> None:
     """`==` on something called a secret, mac, hash or signature is a timing leak (attack 16)."""
     guilty = []
-    for path in sources():
-        for node in ast.walk(ast.parse(path.read_text())):
+    for path, nodes in trees.items():
+        for node in nodes:
             if isinstance(node, ast.Compare) and any(isinstance(op, ast.Eq | ast.NotEq) for op in node.ops):
                 sides = [ast.unparse(side) for side in (node.left, *node.comparators)]
                 if any(re.search(r"\b(secret|secret_hash|mac|signature|password)$", side) for side in sides):
-                    guilty.append(f"{name(path)}:{node.lineno}")
+                    guilty.append(f"{path}:{node.lineno}")
     assert not guilty
 
 

@@ -16,10 +16,11 @@ HANG := -o faulthandler_timeout=900 -o faulthandler_exit_on_timeout=true --max-w
 PARALLEL := $(PYTEST) -n 4 --dist loadscope --no-loadscope-reorder --hypothesis-profile suite --durations 15 $(HANG)
 # Without cached bytecode, every worker and every child process compiles the tests again.
 unexport PYTHONDONTWRITEBYTECODE
+TWO_JOBS := $(MAKE) --no-print-directory --jobs 2 --output-sync
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 
 .DEFAULT_GOAL := help
-.PHONY: help setup system oidc page page-types page-lint page-test demo quick test unit sim e2e conformance fuzz bench soak lint docs lock clean
+.PHONY: help setup system oidc page page-types page-lint page-test demo quick test unit sim e2e conformance fuzz bench soak lint python-lint docs lock clean
 
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -66,10 +67,12 @@ page-test: $(NODE_STAMP)
 demo: setup ## five daemons, an app, a database, files; kill -9 of the leader; KEEP=1 leaves it running
 	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))
 
-quick: setup lint page-test ## lint, types, and the tests that start no daemon
-	$(PARALLEL) -m "not slow and not soak" tests
+quick: ## lint, types, and the tests that start no daemon
+	@$(TWO_JOBS) lint page-test
+	$(PARALLEL) -n 2 -m "not slow and not soak" --ignore tests/acceptance --ignore tests/browser tests
 
-test: setup system oidc lint page-test ## what CI runs: `quick`, and the tests with real daemons
+test: system ## what CI runs: `quick`, and the tests with real daemons
+	@$(TWO_JOBS) lint page-test oidc
 	$(PARALLEL) -m "not soak" tests
 
 unit: setup oidc ## the unit tests
@@ -98,7 +101,9 @@ soak: setup oidc $(NODE_STAMP) ## all tests, simulations and benchmarks at full 
 	@sh tests/system-packages.sh soak
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
-lint: setup page-lint ## ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
+lint: python-lint page-lint ## ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
+
+python-lint: setup
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/mypy

@@ -50,8 +50,8 @@ def parts(smoke: bool) -> tuple[Part, ...]:
     of_files = ("--first", "1000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.files")))
     of_tables = ("--first", "2000000", *(runs if smoke else ("--seeds", "20000", "--keep", ".soak/sim.tables")))
     schedules = ("--seeds", "20") if smoke else ("--seeds", "100000", "--keep", ".soak/sim.collecting")
-    talks = ("-m", "tests.acceptance.test_sql_sessions", *(("-k", "savepoint") if smoke else ()))
-    suite = ("-m", "pytest", "-n", "3", "--dist", "loadscope", "--hypothesis-profile", "suite", "--full-size")
+    talks = ("-m", "tests.acceptance.shared.test_sql_sessions", *(("-k", "savepoint") if smoke else ()))
+    suite = ("-m", "pytest", "-n", "3", "--dist", "loadscope", "--hypothesis-profile", "soak", "--full-size")
     return (
         Part("tests", (*suite, "tests/unit/bench" if smoke else "tests"), "All tests of all tiers, at full size."),
         sim("run", "Whole nodes under faults, every checker on.", *runs),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import fcntl
 import functools
 import gc
 import inspect
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
@@ -19,7 +20,9 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
 from mesh.loop import clock
+from tests import virtual_clock
 from tests.e2e.apart import can_be_apart, move_apart
+from tests.e2e.cluster import TIMING
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
 from tests.tiers import FULL_SIZE, assign_tier
@@ -29,8 +32,12 @@ TEST_DEADLINE_S = 300
 
 MACHINE_WIDE = frozenset({"acceptance", "browser", "e2e", "scheduler_runtime", "test_http_ws.py", "test_programs.py"})
 
+ONE_MESH = ("tests/acceptance/shared/", "tests/browser/")
+"""The tests of each of these folders share a mesh, so one worker runs them."""
+
 # `make test` says the same of the same code, on however slow a machine; `make fuzz` explores
-settings.register_profile("suite", derandomize=True, deadline=None)
+settings.register_profile("suite", derandomize=True, deadline=None, max_examples=40)
+settings.register_profile("soak", derandomize=True, deadline=None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -46,13 +53,42 @@ def pytest_configure(config: pytest.Config) -> None:
     if hasattr(config, "workerinput") and can_be_apart():
         move_apart()
     config.addinivalue_line("markers", "autojump: run under a clock that jumps to the next deadline when all wait")
+    config.addinivalue_line("markers", "real_time: a unit test that cannot run on the virtual clock")
+    config.addinivalue_line("markers", "default_timing: daemons use the default timing profile, not the patient one")
     config.addinivalue_line("markers", "deadline(seconds): another deadline than the default one")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Pause the garbage collector while tests are collected, because nearly all of those objects stay."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)  # the default of 700 makes simulations and parsers much slower
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let one worker compile a test file, so that the others find it in the bytecode cache."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         assign_tier(item)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    os.environ[TIMING] = "default" if item.get_closest_marker("default_timing") else "patient"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -74,7 +110,7 @@ class Apart(LoadScopeScheduling):
         machine_wide = MACHINE_WIDE.intersection(file.split("/")) and not file.endswith("/test_cuts.py")
         if machine_wide and not can_be_apart():
             return "daemons"
-        return "browser" if file.startswith("tests/browser/") else file  # these share one mesh and one Chromium
+        return next((folder for folder in ONE_MESH if file.startswith(folder)), file)
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Apart:
@@ -102,9 +138,18 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     if pyfuncitem.get_closest_marker("autojump"):
         jumping = trio.testing.MockClock(autojump_threshold=0.01)
         trio.run(functools.partial(pyfuncitem.obj, **arguments), clock=jumping)
+    elif _has_virtual_time(pyfuncitem):
+        virtual_clock.run(bounded)
     else:
         clock.run(bounded)
     return True
+
+
+def _has_virtual_time(item: pytest.Item) -> bool:
+    """Unit tests do, unless they depend on other processes or on the machine's clock."""
+    if item.nodeid.startswith("tests/unit/query/") and not item.nodeid.startswith("tests/unit/query/store/"):
+        return False  # SQL sessions share their deadlines with threads, by the machine's clock
+    return item.nodeid.startswith("tests/unit/") and not any(map(item.get_closest_marker, ("slow", "real_time")))
 
 
 @contextmanager

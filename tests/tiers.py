@@ -33,7 +33,7 @@ def sized(default: T, *, full: T) -> T:
 
 def simulator_seeds() -> int:
     """Return how many seeds the simulator's tests run. SIM_SEEDS overrides the tier."""
-    return int(os.environ.get("SIM_SEEDS") or sized(12, full=100))
+    return int(os.environ.get("SIM_SEEDS") or sized(6, full=100))
 
 
 def assign_tier(item: pytest.Item) -> None:

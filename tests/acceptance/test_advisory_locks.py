@@ -23,7 +23,6 @@ WAITERS = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid =
 def mesh() -> Iterator[Cluster]:
     with scratch() as folder, cluster(folder) as made:
         made.start(3)
-        made.wait_voters()
         with connect(made.nodes[0]) as client:
             client.execute("CREATE TABLE counter (n int); INSERT INTO counter VALUES (0); CREATE TABLE notes (n int)")
         yield made
@@ -38,13 +37,10 @@ def test_sessions_of_all_nodes_take_turns(mesh: Cluster) -> None:
                 client.execute("UPDATE counter SET n = %s", (value(client, "SELECT n + 1 FROM counter"),))
                 assert value(client, "SELECT pg_advisory_unlock(hashtext('counter'))")
 
-    def run() -> None:
-        with connect(mesh.nodes[0]) as client, ThreadPoolExecutor(6) as threads:
-            client.execute("UPDATE counter SET n = 0")
-            list(threads.map(increment, 2 * mesh.nodes))
-            assert value(client, "SELECT n FROM counter") == 180
-
-    mesh.in_one_term(run)
+    with connect(mesh.nodes[0]) as client, ThreadPoolExecutor(6) as threads:
+        client.execute("UPDATE counter SET n = 0")
+        list(threads.map(increment, 2 * mesh.nodes))
+        assert value(client, "SELECT n FROM counter") == 180
 
 
 def test_a_killed_leader_ends_the_holder_and_the_waiter_gets_the_lock(mesh: Cluster) -> None:
@@ -65,7 +61,7 @@ def test_a_killed_leader_ends_the_holder_and_the_waiter_gets_the_lock(mesh: Clus
         return leader, holder, answer
 
     with ExitStack() as clients:
-        leader, holder, answer = mesh.in_one_term(hold_and_wait)
+        leader, holder, answer = hold_and_wait()
         leader.kill_daemon()
         answer.result(3 * WAIT_S)
         with pytest.raises(psycopg.Error):

@@ -277,6 +277,7 @@ def test_a_snapshot_of_the_disk_from_before_the_last_start_is_old_however_often_
     leaders.check(*three.nodes)
 
 
+@pytest.mark.soak
 def test_an_original_that_was_paused_while_a_copy_took_its_place_ends_and_says_nothing_in_its_name(
     three: Cluster,
 ) -> None:
@@ -328,6 +329,7 @@ def test_of_two_clones_started_at_once_one_takes_the_place_and_one_ends(three: C
 # --- a lost majority --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
 def test_two_survivors_of_five_recover_and_the_old_ones_are_fenced_when_they_return(mesh: Cluster) -> None:
     mesh.start(5)
     all_vote(mesh)
@@ -379,6 +381,7 @@ def recover(mesh: Cluster, asked: Daemon, lost: list[Daemon]) -> None:
     assert again.status == 4 and "there is nothing to recover" in again.err
 
 
+@pytest.mark.soak
 def test_a_moved_home_of_a_mesh_that_has_no_others_waits_for_its_owner_s_word(mesh: Cluster, folder: Path) -> None:
     """It may be an old copy of a home that others still follow: it gives no vote, but its owner may go on from it."""
     (only,) = mesh.start(1)

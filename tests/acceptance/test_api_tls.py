@@ -178,6 +178,7 @@ def test_a_renewed_certificate_is_served_without_a_restart(node, authority):
     assert not [warning for warning in node.status()["warnings"] if "certificate" in warning]
 
 
+@pytest.mark.soak
 def test_without_names_a_program_that_sends_alpn_still_gets_the_pinned_certificate(mesh):
     node = mesh.add(*WILDCARD)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -190,6 +191,7 @@ def test_without_names_a_program_that_sends_alpn_still_gets_the_pinned_certifica
     assert node.client.get("/v1/nodes/n1")["api_url"] == f"https://{ADDRESS}:{port_of(node)}"
 
 
+@pytest.mark.soak
 def test_a_wildcard_listener_keeps_its_self_signed_certificate_and_makes_usable_links(mesh):
     node = mesh.add(*WILDCARD, "--names", NAME)
     stored = node.home / "api-cert.pem"

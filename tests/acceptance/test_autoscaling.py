@@ -117,7 +117,9 @@ class App:
 
 def test_cpu_adds_a_replica_and_an_idle_app_stops(node: Daemon, tmp_path: Path) -> None:
     app = App(node, tmp_path, "burner")
-    app.deploy(autoscale={"min": 0, "max": 2, "requests": 20, "cpu": "20%", "cooldown": "2s"})
+    # On a busy machine a replica gets CPU time in proportion to its request, so the target is a small part of that.
+    autoscale = {"min": 0, "max": 2, "requests": 20, "cpu": "10%", "cooldown": "2s"}
+    app.deploy(autoscale=autoscale, resources={"cpu": 0.25, "memory": "256Mi"})
     app.wait_for(2, requesting="/burn")
     assert any(after == 2 and reason.startswith("CPU at ") for _, after, reason in app.changes())
 
@@ -127,7 +129,7 @@ def test_cpu_adds_a_replica_and_an_idle_app_stops(node: Daemon, tmp_path: Path) 
     why = app.apps("why")
     assert "autoscale: 0 to 2 replicas, cooldown 2s" in why and "1 to 2: CPU at " in why
     shown = app.apps("show")
-    assert "idle" in shown and "0 to 2 replicas; requests 20, cpu 20%; cooldown 2s" in shown
+    assert "idle" in shown and "0 to 2 replicas; requests 20, cpu 10%; cooldown 2s" in shown
     events = node.client.lines("GET", "/v1/events")
     assert any(each["kind"] == "app.autoscaled" and "burner from 1 to 0" in each["text"] for each in events)
 

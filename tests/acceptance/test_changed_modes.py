@@ -7,11 +7,14 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from tests.e2e.cluster import cluster
 
 CHANGE = "chmod -R go-rw . && chown -R $(id -u) . && find . -exec touch -c {} +"
 
 
+@pytest.mark.soak
 def test_a_lone_node_restarts_with_quorum_after_its_file_modes_and_times_changed() -> None:
     folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
     try:

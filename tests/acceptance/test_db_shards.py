@@ -81,7 +81,6 @@ def test_shards_are_listed_and_pinned(mesh: Cluster) -> None:
 @pytest.mark.soak
 def test_forgetting_a_lost_shard_makes_its_table_usable(mesh: Cluster) -> None:
     nodes = mesh.start(3)
-    mesh.wait_voters()
     node = nodes[0]
     _db(node, "query", TABLES)
     wait_placed(node, nodes)

@@ -152,6 +152,7 @@ def test_the_log_has_times_and_no_lines_of_a_removed_app_of_the_same_name(site: 
     assert f"{last['log_at'][last['log'].index('later')]} again-" in site.run("apps", "logs", "again")
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("node", path="/usr/local/bin:/usr/bin"), reason="needs Node.js")
 def test_a_missing_node_module_names_the_install_line(site: Site) -> None:
     files = {"package.json": '{"dependencies": {"express": "^4"}}', "server.js": 'require("express");'}

@@ -71,6 +71,7 @@ def test_a_daemon_killed_at_a_system_call_comes_back_with_all_it_promised(
 # --- a failed fsync -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
 @traced
 def test_a_failed_fsync_ends_the_node_with_one_line_and_the_others_go_on(folder: Path) -> None:
     with cluster(folder) as mesh:
@@ -181,6 +182,7 @@ def test_a_leader_whose_disk_is_full_hands_over_and_nothing_is_refused(folder: P
         serves(full, kept)
 
 
+@pytest.mark.soak
 @pytest.mark.root
 def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):
@@ -212,6 +214,7 @@ def test_files_rows_and_deploys_go_on_while_the_leader_has_no_room_for_its_state
         assert full.pid == pid, "it was restarted"
 
 
+@pytest.mark.soak
 @pytest.mark.root
 def test_a_node_whose_disk_is_nearly_full_lets_machines_with_room_join(folder: Path) -> None:
     if not mounts.can_mount(folder / "probe"):

@@ -16,7 +16,11 @@ from tests.e2e.internet import INGRESS_PORT, Internet, Node, internet, missing
 from tests.tiers import sized
 
 MISSING = missing()
-pytestmark = [pytest.mark.root, pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}")]
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.default_timing,
+    pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}"),
+]
 
 UPLINK_MS = 75
 WATCH_S = sized(60, full=600)

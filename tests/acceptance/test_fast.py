@@ -24,7 +24,7 @@ from bench.serf import DOWN, Ear, busy, events, listen
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.namespaces import missing
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.default_timing]
 
 Members = tuple[Daemon, list[Daemon]]
 ANSWERS_MIN = 3

@@ -115,6 +115,7 @@ def test_two_nodes_of_different_zones_go_for_good_at_once_and_all_has_three_copi
         wait_until("it is told to be done", lambda: is_at_rest(rest[0], len(rest)))
 
 
+@pytest.mark.soak
 def test_nobody_is_removed_with_the_last_copies_and_what_has_none_is_named(folder: Path) -> None:
     content = random.Random(3).randbytes(3 << 20)
     with cluster(folder) as mesh:
@@ -159,6 +160,7 @@ def test_what_was_put_after_two_nodes_were_drained_stays_when_both_are_removed(f
         assert b"".join(first.client.content("GET", path_of(BUCKET, "novel"))) == content
 
 
+@pytest.mark.soak
 def test_an_object_whose_end_is_gone_is_told_so_and_named_in_no_log(folder: Path) -> None:
     with cluster(folder) as mesh:
         (node,) = mesh.start(1)

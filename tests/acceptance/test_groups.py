@@ -91,6 +91,7 @@ def test_groups_go_to_their_places_on_the_ring_while_they_work_and_leave_a_node_
     check_all_work(nodes, b"moved")
 
 
+@pytest.mark.soak
 def test_nodes_that_are_drained_and_stopped_one_after_the_other_leave_each_group_a_quorum(mesh: Cluster) -> None:
     *others, last = founded(mesh, 4)
     ids = {node.name: node.status()["node"]["id"] for node in others}

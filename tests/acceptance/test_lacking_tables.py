@@ -26,7 +26,6 @@ def voters(mesh: Cluster, count: int = 2) -> list[Daemon]:
     (mesh.folder / "sitecustomize.py").write_text(SNAPSHOTS)
     mesh.environment = {"PYTHONPATH": f"{mesh.folder}:{ROOT}"}
     mesh.start(count)
-    mesh.wait_voters()
     return mesh.nodes
 
 

@@ -28,7 +28,6 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             (made.folder / name).mkdir(mode=0o711)
             (made.folder / name / "freecloud.toml").write_text(f"[limits]\n{LIMITS}\n")
         made.start(3)
-        made.wait_voters()
         yield made
 
 

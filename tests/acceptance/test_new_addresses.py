@@ -34,7 +34,6 @@ def lan() -> Iterator[NetworkCluster]:
 
 def start(lan: NetworkCluster, count: int, *flags: str) -> list[Resident]:
     lan.start(count, *flags)
-    lan.wait_voters()
     return lan.nodes
 
 

@@ -162,6 +162,7 @@ def _replica(node: Daemon) -> str:
     return str(node.client.get("/v1/apps/whereami")["placed"][0]["id"])
 
 
+@pytest.mark.soak
 @pytest.mark.root
 def test_a_daemon_with_real_time_priority_has_its_sandbox_and_keeps_its_priority_to_itself(folder: Path) -> None:
     if os.getuid() != 0 or shutil.which("chrt") is None:

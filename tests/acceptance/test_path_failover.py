@@ -26,7 +26,11 @@ from tests.e2e.teller import connect
 from tests.tiers import sized
 
 MISSING = missing()
-pytestmark = [pytest.mark.root, pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}")]
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.default_timing,
+    pytest.mark.skipif(bool(MISSING), reason=f"the test internet: {MISSING}"),
+]
 
 MESH_PORT = 6700
 DROP_MESH_PORT = f"""
@@ -157,6 +161,7 @@ def test_a_websocket_takes_over_from_tcp_that_is_silently_dropped(net):
     assert not events(net.cluster.nodes, "refused.stranger", "refused.method")
 
 
+@pytest.mark.soak
 def test_an_edge_that_reloads_or_restarts_marks_no_node_down(net):
     _, edge = start_gateway(net)
     homes = join_homes(net, "cone", "proxy-only")

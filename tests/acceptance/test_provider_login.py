@@ -136,6 +136,7 @@ def test_a_terminal_asks_for_the_provider_the_passphrase_the_token_and_the_works
     assert (world.credential("render").token, world.credential("render").workspace) == (render.token, "tea-second")
 
 
+@pytest.mark.soak
 def test_over_ssh_the_user_pastes_the_redirected_address(world):
     world.add(RailwayDouble)
     variables = {"SSH_TTY": "/dev/pts/1", "FREECLOUD_RAILWAY_CLIENT_ID": CLIENT_ID}
@@ -218,6 +219,7 @@ def test_only_invalid_grant_ends_a_login(world, monkeypatch):
     assert world.vault.read("vercel").keepers == new.keepers
 
 
+@pytest.mark.soak
 def test_a_token_that_is_still_valid_outlasts_a_failed_refresh(world):
     old = world.expired_login()
     world.change("vercel", expires_ms=now_ms() + 240_000)
@@ -226,6 +228,7 @@ def test_a_token_that_is_still_valid_outlasts_a_failed_refresh(world):
     assert world.oidc.refresh_tokens_sent() == [old.refresh_token]
 
 
+@pytest.mark.soak
 def test_a_session_follows_a_new_token_and_a_login_keeps_keepers_workspace_and_age(world):
     render = world.add(RenderDouble)
     render.owners.append(SECOND)
@@ -238,12 +241,14 @@ def test_a_session_follows_a_new_token_and_a_login_keeps_keepers_workspace_and_a
     assert session.adapter.whoami().name == "owner@example.com"
 
 
+@pytest.mark.soak
 def test_a_token_that_cannot_create_tokens_is_not_rotated(world):
     fly = world.add(FlyDouble)
     assert log_in_with_token(world.vault, "fly", fly.add_token("organization")).credential.rotation == "refused"
     assert log_in_with_token(world.vault, "fly", fly.token).credential.rotation == "auto"
 
 
+@pytest.mark.soak
 def test_a_check_completes_an_entry_that_the_browser_wrote(world):
     render = world.add(RenderDouble)
     world.vault.write(Credential("render", render.token, now_ms(), workspace="My workspace"), 0)

@@ -304,7 +304,6 @@ def test_keys_need_every_node_upgraded_and_survive_a_restart_and_a_node_removal(
     with cluster(tmp_path / "mesh") as made:
         made.environment = older(tmp_path / "older", BEFORE_AUTOSCALING)
         first, second, third = made.start(3)
-        made.wait_voters()
         upgrade(first)
         made.leader()
         for words in (("storage", "keys", "create"), ("deploy", "--manifest", write_app(tmp_path, "a", bucket="abc"))):

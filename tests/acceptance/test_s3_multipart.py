@@ -62,7 +62,6 @@ def retried(call: Callable[..., Any], **arguments: Any) -> Any:
 def start_three(mesh: Cluster) -> list[Any]:
     """Start three nodes that hold and vote on the bucket, and return an S3 client for each."""
     nodes = mesh.start(3)
-    mesh.wait_voters()
     key = create_key(nodes[0], BUCKET)
 
     def is_replicated(node: Daemon) -> bool:

@@ -23,7 +23,6 @@ ROWS = 5000
 def mesh() -> Iterator[Cluster]:
     with scratch() as folder, cluster(folder) as made:
         made.start(3)
-        made.wait_voters()
         with connect(made.nodes[0]) as client:
             client.execute("CREATE TABLE counts (id text PRIMARY KEY, n int)")
             client.execute("INSERT INTO counts SELECT generate_series(1, %s)::text, 0", (ROWS,))
@@ -62,12 +61,9 @@ def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None
     open_branches(mesh.nodes[0])
     words = "--no-vacuum", "--protocol=prepared", "--client=2", "--transactions=20"
 
-    def run() -> None:
-        with ThreadPoolExecutor(3) as threads:
-            for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
-                assert "processed: 40/40" in done.stdout, done.stdout + done.stderr
-
-    mesh.in_one_term(run)
+    with ThreadPoolExecutor(3) as threads:
+        for done in threads.map(lambda node: pgbench(node, *words), mesh.nodes):
+            assert "processed: 40/40" in done.stdout, done.stdout + done.stderr
     with connect(mesh.nodes[0]) as client:
         assert "branches" not in unbalanced(client)
 
@@ -78,7 +74,7 @@ def test_pgbench_through_all_nodes_at_once_has_no_failure(mesh: Cluster) -> None
     ids=["one row", "all rows", "a key"],
 )
 def test_a_statement_alone_waits_for_another_node(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
-    mesh.in_one_term(lambda: wait_for_commit(mesh, first, second, sqlstate))
+    wait_for_commit(mesh, first, second, sqlstate)
 
 
 def wait_for_commit(mesh: Cluster, first: str, second: str, sqlstate: str) -> None:
@@ -91,18 +87,15 @@ def wait_for_commit(mesh: Cluster, first: str, second: str, sqlstate: str) -> No
 
 
 def test_all_nodes_have_their_locks_under_one_tenure(mesh: Cluster) -> None:
-    def run() -> None:
-        for node in mesh.nodes:
-            with closing(connect(node)) as holder:
-                succeed(holder, "CREATE TABLE IF NOT EXISTS children (id text REFERENCES counts)")
-                succeed(holder, "BEGIN; SELECT FROM counts WHERE id = '3' FOR UPDATE")
-                for other in mesh.nodes:
-                    with connect(other) as client:
-                        succeed(client, "INSERT INTO children VALUES ('4')")
-                        succeed(client, "INSERT INTO children SELECT id FROM counts WHERE length(id) = 4")
-                assert told(holder, "INSERT INTO children VALUES ('3'); COMMIT") == DONE
-
-    mesh.in_one_term(run)
+    for node in mesh.nodes:
+        with closing(connect(node)) as holder:
+            succeed(holder, "CREATE TABLE IF NOT EXISTS children (id text REFERENCES counts)")
+            succeed(holder, "BEGIN; SELECT FROM counts WHERE id = '3' FOR UPDATE")
+            for other in mesh.nodes:
+                with connect(other) as client:
+                    succeed(client, "INSERT INTO children VALUES ('4')")
+                    succeed(client, "INSERT INTO children SELECT id FROM counts WHERE length(id) = 4")
+            assert told(holder, "INSERT INTO children VALUES ('3'); COMMIT") == DONE
 
 
 def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
@@ -117,28 +110,25 @@ def test_nobody_waits_for_a_dead_node_nor_at_one(mesh: Cluster) -> None:
             nodes[place].kill_daemon()
         return nodes[place], answer
 
-    follower, answer = mesh.in_one_term(lambda: kill_holder(1))
+    follower, answer = kill_holder(1)
     assert answer.result(WAIT_S) == DONE
     assert follower.up().status == 0
-    _, answer = mesh.in_one_term(lambda: kill_holder(0))
+    _, answer = kill_holder(0)
     assert answer.result(WAIT_S) == DONE
-    mesh.in_one_term(lambda: wait_for_commit(mesh, change, block, DONE))
+    wait_for_commit(mesh, change, block, DONE)
 
 
 def test_a_long_text_that_is_prepared_waits_for_who_retypes_its_table(mesh: Cluster) -> None:
     text = b"INSERT INTO days VALUES ($1)".replace(b" ", b" " * 10_000)
 
-    def run() -> None:
-        leader, follower, *_ = leader_first(mesh)
-        with closing(connect(leader)) as altering, connect(follower) as other:
-            succeed(other, "DROP TABLE IF EXISTS days; CREATE TABLE days (day date)")
-            other.execute("SET lock_timeout = 100")
-            succeed(altering, "BEGIN; ALTER TABLE days ALTER day TYPE timestamp")
-            assert b"lock timeout" in other.pgconn.prepare(b"long", text).error_message
-            succeed(altering, "COMMIT")
-            other.execute("RESET lock_timeout")
-            other.pgconn.prepare(b"long", text)
-            other.pgconn.exec_prepared(b"long", [b"2020-01-02 10:00"])
-            assert value(other, "SELECT day::text FROM days") == "2020-01-02 10:00:00"
-
-    mesh.in_one_term(run)
+    leader, follower, *_ = leader_first(mesh)
+    with closing(connect(leader)) as altering, connect(follower) as other:
+        succeed(other, "DROP TABLE IF EXISTS days; CREATE TABLE days (day date)")
+        other.execute("SET lock_timeout = 100")
+        succeed(altering, "BEGIN; ALTER TABLE days ALTER day TYPE timestamp")
+        assert b"lock timeout" in other.pgconn.prepare(b"long", text).error_message
+        succeed(altering, "COMMIT")
+        other.execute("RESET lock_timeout")
+        other.pgconn.prepare(b"long", text)
+        other.pgconn.exec_prepared(b"long", [b"2020-01-02 10:00"])
+        assert value(other, "SELECT day::text FROM days") == "2020-01-02 10:00:00"

@@ -27,7 +27,6 @@ from tests.e2e.teller import UNKNOWN, connect
 def mesh() -> Iterator[Cluster]:
     with scratch() as folder, cluster(folder) as made:
         made.start(3)
-        made.wait_voters()
         with connect(made.nodes[0]) as client:
             client.execute("CREATE TABLE stream (node text, number int); CREATE TABLE marks (mark text)")
         yield made
@@ -62,7 +61,6 @@ def see_streams(inserters: Sequence[Inserter]) -> None:
         see_more()
 
 
-@pytest.mark.soak
 def test_no_insert_is_lost_whoever_dies_while_permits_are_out_and_commits_deferred(mesh: Cluster) -> None:
     with ExitStack() as stack:
         inserters = [stack.enter_context(Inserter(node)) for node in mesh.nodes]

@@ -4,11 +4,11 @@ Here are 3 (pgbench, psql's `\\watch`), 5, 7, 8, 10 and 11. The others, and more
 
     1   the demo            test_first_mesh.py
     2   same answers        tests/conformance
-    3   real clients        tests/conformance/clients, test_database.py
+    3   real clients        tests/conformance/clients, shared/test_database.py
     4   nothing lost        test_rows_kept.py, tests/sim
-    5   histories           test_sql_sessions.py, tests/unit/query/test_isolation.py
+    5   histories           shared/test_sql_sessions.py, tests/unit/query/test_isolation.py
     6   speed               bench.sql; times and memory of 7, 8, 11: bench.sql_harm, bench.sql_schema, bench.idle
-    9   conversations       test_sql_sessions.py, tests/unit/query/test_conversations.py
+    9   conversations       shared/test_sql_sessions.py, tests/unit/query/test_conversations.py
     10  tokens, apps, SCRAM test_who_may.py, test_app_databases.py, tests/unit/query/pgwire
 """
 
@@ -178,16 +178,13 @@ def test_a_deadlock_ends_one_of_both(
     made = "DROP TABLE IF EXISTS forks; CREATE TABLE forks AS SELECT generate_series(0, 1) AS id, 0 AS uses"
     take = "UPDATE forks SET uses = uses + 1 WHERE id ="
 
-    def meet() -> None:
-        assert told(clients[2], made) == DONE
-        with closing(connect(mesh.nodes[0])) as one, closing(connect(mesh.nodes[other])) as rival:
-            both = one, rival
-            for number, client in enumerate(both):
-                assert told(client, f"BEGIN; {take} {number}") == DONE
-            answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=10 * DEADLOCK_S)
-            assert sorted(answers) == [DONE, "40P01"]
-
-    mesh.in_one_term(meet)
+    assert told(clients[2], made) == DONE
+    with closing(connect(mesh.nodes[0])) as one, closing(connect(mesh.nodes[other])) as rival:
+        both = one, rival
+        for number, client in enumerate(both):
+            assert told(client, f"BEGIN; {take} {number}") == DONE
+        answers = threads.map(told, both, (f"{take} 1; COMMIT", f"{take} 0; COMMIT"), timeout=10 * DEADLOCK_S)
+        assert sorted(answers) == [DONE, "40P01"]
     assert value(clients[2], "SELECT count(*) FROM forks WHERE uses = 1") == 2
 
 
@@ -325,10 +322,10 @@ def test_a_name_that_is_nobodys_has_one_salt_at_all_nodes_as_a_role_has(mesh: Cl
     assert len({salt_told(node, role) for node in mesh.nodes for role in ("one", "another")}) == 2
 
 
+@pytest.mark.soak
 def test_and_keeps_it_when_the_keys_of_the_mesh_change() -> None:
     with scratch() as folder, cluster(folder) as mesh:
         stays, goes = mesh.start(2)
-        mesh.wait_voters()
         before = salt_told(stays, "one")
         assert stays.run("nodes", "remove", goes.name).status == 0
         newcomer = mesh.add()

@@ -28,9 +28,9 @@ def mesh() -> Iterator[Cluster]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
+@pytest.mark.default_timing
 def test_rows_that_another_leader_has_changed_meanwhile_are_not_read_at_the_old_one(mesh: Cluster) -> None:
     nodes = mesh.start(3)
-    mesh.wait_voters()
     leader = mesh.leader()
     other = next(node for node in nodes if node is not leader)
     ask(leader, "CREATE TABLE kept (value int); INSERT INTO kept VALUES (1)")

@@ -20,6 +20,7 @@ from cli.main import COMMANDS, all_parsers
 from tests.e2e import cloudflare
 from tests.e2e.cluster import Daemon, cluster, freecloud, wait_until
 from tests.e2e.engine import engine_in
+from tests.e2e.forked import run_forked
 from tests.e2e.receivers import webhook_double
 from tests.e2e.s3 import create_key, s3_client
 from tests.e2e.s3_double import S3Double
@@ -169,10 +170,11 @@ def told(raw: str) -> list[str]:
 
 @pytest.mark.parametrize("words", [words for words, _ in PARSERS], ids=" ".join)
 def test_every_help_has_an_example_that_parses_and_fits_60_columns(words: tuple[str, ...]) -> None:
-    shown = in_terminal(*words, "--help", columns=NARROW)
-    assert shown.status == 0, shown.raw
-    assert not [line for line in shown.lines if width(line) > NARROW], shown.raw
-    example = next(line for at, line in enumerate(shown.lines) if at and shown.lines[at - 1] == "example:").strip()
+    done = run_forked(*words, "--help", extra={"COLUMNS": str(NARROW)})
+    assert done.status == 0, done.err
+    lines = done.out.splitlines()
+    assert not [line for line in lines if width(line) > NARROW], done.out
+    example = lines[lines.index("example:") + 1].strip()
     assert "freecloud" in example
     for part in example.split("|"):
         typed = re.sub(r'^\w+ "\$\(|\)".*$|[<>].*$', "", part.strip()).split()

@@ -20,6 +20,7 @@ from cli.parsing import Parser, flags_of, verbs_of
 from mesh.names import MeshId
 from mesh.security.invite import InvitePin, InviteToken, encode_token
 from tests.e2e.cluster import Cluster, Daemon, Done, freecloud
+from tests.e2e.forked import run_forked
 from tests.e2e.terminal import in_terminal
 from tests.providers.double import NO_PROVIDERS
 
@@ -153,7 +154,7 @@ def test_a_daemon_that_is_not_running(words: tuple[str, ...], parser: Parser, tm
     if words[0] in NEEDS_NO_DAEMON:
         return
     home = tmp_path / "nowhere"
-    done = freecloud(*words, *arguments_of(parser, tmp_path), home=home, stdin="value\n", extra=NO_PROVIDERS)
+    done = run_forked(*words, *arguments_of(parser, tmp_path), home=home, stdin="value\n", extra=NO_PROVIDERS)
     if words in READS_ARCHIVES:
         one_line(done, 3, "nothing does not exist")
     else:
@@ -360,7 +361,7 @@ def test_every_misspelt_flag_is_told_what_was_meant(capsys: pytest.CaptureFixtur
     ids=lambda value: " ".join(value)[:40] if isinstance(value, list) else "",
 )
 def test_what_cannot_be_meant_is_exit_2_and_says_what_can(words: list[str], says: str, tmp_path: Path) -> None:
-    one_line(freecloud(*words, home=tmp_path / "home", extra=NO_PROVIDERS), 2, says)
+    one_line(run_forked(*words, home=tmp_path / "home", extra=NO_PROVIDERS), 2, says)
 
 
 def test_a_token_that_is_none_is_exit_4_or_2_and_is_not_shown(tmp_path: Path) -> None:
@@ -456,7 +457,7 @@ def test_nothing_at_all_is_the_overview_and_exit_2() -> None:
     ids=lambda value: " ".join(value)[:40] if isinstance(value, list) else "",
 )
 def test_what_the_mesh_does_not_have_or_allow(words: list[str], status: int, node: Daemon) -> None:
-    done = node.run(*words, stdin="value\n")
+    done = run_forked(*words, stdin="value\n", home=node.home, extra=node.environment)
     if words == ["recover"]:
         done = Done(done.status, "", done.err)  # it shows the survivors before it says that nothing is to be done
         done = Done(done.status, "", done.err.splitlines()[-1] + "\n")

@@ -48,7 +48,6 @@ def mesh(browser, command):
     """The shared mesh of the nodes n1, n2 and n3."""
     with _folder() as folder, cluster(folder, command) as made:
         made.start(3)
-        made.wait_voters()
         yield made
 
 

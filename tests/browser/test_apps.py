@@ -310,7 +310,6 @@ def test_a_read_only_sign_in_sees_the_app_with_disabled_controls(browser, shop):
 def test_charts_and_logs_continue_after_a_failover(blank_page, own_mesh, tmp_path):
     page = blank_page
     nodes = own_mesh.start(3)
-    own_mesh.wait_voters()
     deploy(nodes[0], tmp_path, "shop")
     [replica] = nodes[0].client.get("/v1/apps/shop")["placed"]
     home = next(node for node in nodes if node.name == replica["node"])

@@ -254,7 +254,6 @@ def test_downloads_and_share_links_use_the_address_that_the_browser_uses(blank_p
 def test_files_and_sql_work_after_a_failover_and_are_readable_without_a_quorum(blank_page, own_mesh):
     page = blank_page
     first, second, third = own_mesh.start(3)
-    own_mesh.wait_voters()
     sign_in(page, first)
     _open_bucket(page, first, "moving")
     first.client.post("/v1/db/query", {"sql": "CREATE TABLE survivor (n int)"})

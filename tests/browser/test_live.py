@@ -35,7 +35,6 @@ def test_the_page_continues_through_another_node_after_a_kill(own_mesh, blank_pa
         (own_mesh.folder / name).mkdir(mode=0o700)
         (own_mesh.folder / name / "freecloud.toml").write_text("[limits]\nalert_after_s = 1\n")
     page, (first, _, _) = blank_page, own_mesh.start(3)
-    own_mesh.wait_voters()
     deploy_talker(first, "talker", replicas=3)
     open_page(page, first)
     visit(page, "/apps/talker/logs")
@@ -67,7 +66,6 @@ def test_the_page_continues_through_another_node_after_a_kill(own_mesh, blank_pa
 @pytest.mark.soak
 def test_the_page_leaves_a_frozen_node(own_mesh, blank_page):
     page, (first, _, _) = blank_page, own_mesh.start(3)
-    own_mesh.wait_voters()
     open_page(page, first)
     first.signal_daemon(signal.SIGSTOP)
     assert serving_node(page, own_mesh) is not first
@@ -93,7 +91,6 @@ def test_the_page_waits_for_its_only_node_to_restart(own_mesh, blank_page):
 @pytest.mark.soak
 def test_a_revocation_signs_out_an_idle_page_after_a_failover(own_mesh, blank_page):
     page, (first, second, _) = blank_page, own_mesh.start(3)
-    own_mesh.wait_voters()
     open_page(page, first)
     first.kill_daemon()
     serving_node(page, own_mesh)

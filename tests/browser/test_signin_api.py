@@ -203,7 +203,6 @@ def test_an_expired_code_is_refused(mesh):
 @pytest.mark.soak
 def test_without_a_quorum_a_code_signs_in_at_one_node_until_it_can_be_stored(own_mesh):
     first, second, third = own_mesh.start(3)
-    own_mesh.wait_voters()
     earlier = signed_in(first)
     second.kill_daemon()
     third.kill_daemon()
@@ -226,7 +225,6 @@ def test_without_a_quorum_a_code_signs_in_at_one_node_until_it_can_be_stored(own
 @pytest.mark.soak
 def test_a_nodes_origin_is_admitted_while_it_is_down_and_after_its_removal(own_mesh):
     first, second, third = own_mesh.start(3)
-    own_mesh.wait_voters()
     client, page = signed_in(third), {"Origin": origin_of(third)}
     third.kill_daemon()
     second.kill_daemon()

@@ -334,7 +334,6 @@ def test_an_example_gets_the_manifest_that_the_cli_detects(wizard, mesh, tmp_pat
 @pytest.mark.soak
 def test_a_deploy_is_followed_through_another_node_when_its_node_dies(blank_page, own_mesh, tmp_path):
     page, (first, second, _) = blank_page, own_mesh.start(3)
-    own_mesh.wait_voters()
     assert first.run("nodes", "label", "n2", "role=web").status == 0
     manifest = "name: slow\nconstraints: {role: web}\nbuild: echo building; sleep 15\ncommand: python3 server.py\n"
     sign_in(page, first)

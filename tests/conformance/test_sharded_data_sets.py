@@ -199,6 +199,7 @@ def compare(data: DataSet, strategy: str, folder: Path) -> None:
     with_server(folder / "s", ask_sharded)
 
 
+@pytest.mark.soak
 def test_converting_and_draining_a_shop_changes_no_answer(tmp_path: Path) -> None:
     def ask(client: Client, store: Alone) -> None:
         SHOP.load(client)

@@ -17,6 +17,7 @@ from query.errors import SqlError
 from query.store.entries import TableChanges
 from query.types import INT4, TEXT
 from tests.postgres import Postgres
+from tests.tiers import sized
 from tests.unit.query.store.script import Script, packed, table_of
 
 PAIRS = table_of(
@@ -141,7 +142,7 @@ def test_what_breaks_a_key_is_what_postgresql_says(postgres: Postgres) -> None:
     with psycopg.connect(postgres.conninfo()) as judge:
         judge.execute(MADE)
 
-        @settings(max_examples=150, deadline=None)
+        @settings(max_examples=sized(50, full=150), deadline=None)
         @given(st.data())
         def compare(data: st.DataObject) -> None:
             with tempfile.TemporaryDirectory() as folder:

@@ -15,11 +15,14 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import reduce
+from operator import or_
 from pathlib import Path
 from typing import Any, TypeVar
 
 from cli.demo.demo import Node as DemoNode
 from cli.demo.demo import kill_tree
+from consensus.ledger.voters import voter_count
 from daemon.client import Client
 from daemon.config.home import Home, daemon_pid
 from mesh.errors import FreecloudError
@@ -32,7 +35,10 @@ WAIT_S = 60.0
 
 POLL_S = 0.1
 
-ATTEMPTS_MAX = 3
+TIMING = "FREECLOUD_TEST_TIMING"
+"""The variable in which tests/conftest.py names the timing profile. Benchmarks leave it unset."""
+
+GROUPS_LEVEL = 9
 
 COMMAND = (sys.executable, "-m", "cli.main")
 
@@ -72,13 +78,15 @@ def freecloud(
         capture_output=True,
         text=True,
         timeout=timeout,
-        env=_environment(home, extra or {}),
+        env=command_environment(home, extra or {}),
     )
     return Done(done.returncode, done.stdout, done.stderr)
 
 
-def _environment(home: Path | None, extra: Mapping[str, str]) -> dict[str, str]:
+def command_environment(home: Path | None, extra: Mapping[str, str]) -> dict[str, str]:
     environment = {key: value for key, value in os.environ.items() if not key.startswith("FREECLOUD_")}
+    if TIMING in os.environ:
+        environment["FREECLOUD_TIMING"] = os.environ[TIMING]
     return environment | ({} if home is None else {"FREECLOUD_HOME": str(home)}) | dict(extra)
 
 
@@ -108,7 +116,7 @@ class Daemon:
 
     def begin(self, *words: str) -> subprocess.Popen[str]:
         """A command that is not waited for: somebody reads what it says, and may interrupt it."""
-        pipe, environment = subprocess.PIPE, _environment(self.home, self.environment)
+        pipe, environment = subprocess.PIPE, command_environment(self.home, self.environment)
         return subprocess.Popen(
             [*self.prefix, *self.command, *words], stdout=pipe, stderr=pipe, text=True, env=environment
         )
@@ -128,6 +136,13 @@ class Daemon:
     def status(self) -> dict[str, Any]:
         answer: dict[str, Any] = self.client.get("/v1/status")
         return answer
+
+    def applied(self) -> Counter[int]:
+        """Return the last applied index of each Raft group. Group 0 has the cluster state and the SQL tables."""
+        status = self.status()
+        has_groups = (status["mesh"].get("feature_level") or 0) >= GROUPS_LEVEL
+        groups = self.client.get("/v1/groups")["groups"] if has_groups else []
+        return Counter({0: status["quorum"]["index"]} | {group["group"]: group["index"] for group in groups})
 
     def signal_daemon(self, number: signal.Signals) -> None:
         """Of a daemon that runs: to pid 0 it would go to whoever runs the tests."""
@@ -204,10 +219,10 @@ class Cluster:
         """Of the commands of nodes that are added from now on, and so of their daemons."""
 
     def start(self, count: int, *flags: str) -> list[Daemon]:
-        """Start one mesh of this many nodes and wait until all of them see each other."""
+        """Start one mesh of this many nodes and return them when it has settled."""
         for _ in range(count):
             self.add(*flags)
-        wait_until("all see all", lambda: all(self.alive(node) == count for node in self.nodes))
+        self.settle()
         return self.nodes
 
     def add(self, *flags: str) -> Daemon:
@@ -246,27 +261,27 @@ class Cluster:
         return wait_until("one leader", agreed)
 
     def wait_voters(self) -> None:
-        """Until each node knows that all of them vote: from then on the mesh outlives its leader."""
-        count = len(self.nodes)
+        """Wait until each node knows the full set of voters. From then on the mesh outlives its leader."""
+        count = voter_count(len(self.nodes))
         wait_until("all vote", lambda: all(len(node.status()["quorum"]["voters"]) == count for node in self.nodes))
 
-    def in_one_term(self, attempt: Callable[[], T]) -> T:
-        """For what is promised only while one node leads, which on a busy machine may step down at any time.
+    def settle(self) -> None:
+        """Wait until the nodes see each other, agree on the voters and the leader, and have applied everything."""
+        wait_until("all see all", lambda: all(self.alive(node) == len(self.nodes) for node in self.nodes))
+        self.wait_voters()
 
-        An attempt that fails is repeated if there was an election meanwhile, and only then.
-        """
-        for _ in range(ATTEMPTS_MAX - 1):
-            before = self._terms()
-            try:
-                return attempt()
-            except Exception:  # an election also causes SQL and API errors
-                if len(before | self._terms()) == 1:
-                    raise
-        return attempt()
+        def agree() -> bool:
+            leaders = {node.status()["quorum"]["leader"] for node in self.nodes}
+            return len(leaders) == 1 and None not in leaders
 
-    def _terms(self) -> set[int]:
-        self.leader()
-        return {node.status()["quorum"]["term"] for node in self.nodes if node.pid is not None}
+        wait_until("all follow one leader", agree)
+        self.wait_applied()
+
+    def wait_applied(self) -> None:
+        """Wait until every running trusted node has applied all that was acknowledged before this call."""
+        nodes = [node for node in self.nodes if node.pid is not None and node.status()["node"].get("trusted", True)]
+        newest = reduce(or_, (node.applied() for node in nodes))
+        wait_until("all nodes have applied", lambda: all(node.applied() >= newest for node in nodes))
 
     def stop(self) -> None:
         for node in self.nodes:

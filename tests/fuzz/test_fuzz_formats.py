@@ -34,6 +34,7 @@ from mesh.versioned import Codec
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.runtimes import shim_wire
 from tests.fuzz import messages
+from tests.tiers import sized
 from tests.tools.declared import codecs, methods, sources
 
 CODECS = codecs()
@@ -55,7 +56,7 @@ VALUES = st.recursive(
 
 @pytest.mark.soak
 @given(st.sampled_from(KINDS), st.lists(VALUES, max_size=24), st.sampled_from([0, 0, 0, -1, -2, 1]))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=sized(100, full=300), deadline=None)
 def test_any_fields_of_any_kind_are_a_message_or_an_error_of_the_tree(
     known: tuple[Codec, str, int], fields: list[Any], off: int
 ) -> None:
@@ -176,7 +177,7 @@ def test_one_empty_line_before_a_request_is_passed_over_and_no_second() -> None:
 
 
 @given(STREAMS, st.randoms(use_true_random=False))
-@settings(max_examples=300)
+@settings(max_examples=sized(100, full=300))
 def test_requests_are_the_same_however_their_bytes_arrive(raw: bytes, rng: random.Random) -> None:
     pieces, at = [], 0
     while at < len(raw):
@@ -212,7 +213,7 @@ FRAMES = st.lists(
 
 
 @given(FRAMES | st.lists(st.binary(max_size=40), max_size=8))
-@settings(max_examples=300)
+@settings(max_examples=sized(100, full=300))
 def test_any_frames_are_messages_or_a_close(frames: list[bytes]) -> None:
     machine = WebSocketMachine(200)
     for piece in [*frames, b""]:

@@ -17,6 +17,7 @@ from mesh.link.priorities import Lane
 from mesh.names import MeshId
 from mesh.security.identity import certificate_public_key
 from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token
+from tests.tiers import sized
 
 TOKENS = st.builds(
     InviteToken,
@@ -130,7 +131,7 @@ def test_a_mux_takes_any_frames_or_says_that_the_protocol_was_broken(raw: list[b
 
 
 @given(st.data())
-@settings(max_examples=60)
+@settings(max_examples=sized(20, full=60))
 def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.DataObject) -> None:
     """Small windows, small writes, readers that consume when they like: nothing is lost, doubled or stuck."""
     config = MuxConfig(first_window_bytes=1024, stream_window_bytes=4096, widening_bytes=5000, lane_window_bytes=10_000)

@@ -1,6 +1,6 @@
 """The seeds of the suite: whole nodes under faults, every checker on, and the same story each time.
 
-`SIM_SEEDS` says how many (by default 12, and 100 under `make soak`), `SIM_SEED=n` replays one with its trace on a
+`SIM_SEEDS` says how many (by default 6, and 100 under `make soak`), `SIM_SEED=n` replays one with its trace on a
 failure.
 """
 

@@ -17,7 +17,6 @@ from daemon.secrets.keys import new_generation
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger import mesh_of, soon, wall_ms
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 
 
 async def test_an_epoch_that_was_opened_and_not_told_is_told_by_its_leader(tmp_path: Path) -> None:

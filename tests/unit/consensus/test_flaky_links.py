@@ -13,7 +13,6 @@ from mesh.errors import OutcomeUnknown, UnavailableError
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 
 CLIENTS = 3  # of each node
 CHANGES = 12  # of each client

@@ -30,7 +30,6 @@ from consensus.replica.group_effects import GroupConfig, SaveSnapshot
 from mesh.errors import DiskError, FreecloudError, UnavailableError, UpgradeNeeded
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.mesh.nodes import MESH, make_nodes, running
 
 OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=16 * 1024)

@@ -32,37 +32,10 @@ from consensus.replica.group_effects import GroupConfig, Mode
 from consensus.replica.host_pulls import PULL_LOG
 from consensus.replica.pull import PullRequest
 from mesh.errors import ConflictError, DeadlineError, NoQuorumError, OutcomeUnknown, RefusedError
-from mesh.loop import clock
 from mesh.names import MeshId, NodeId
 from tests.unit.mesh.nodes import MESH, Node, make_nodes, running
 
 SMALL = LogOptions(segment_bytes=64 * 1024, ballast_bytes=64 * 1024)
-
-STEP_S_MAX = 0.1
-"""The most that a stall adds to the time. A leader steps down when its loop is half a second late."""
-
-
-class SteadyClock(clock.NodeClock):
-    """Real time without the stalls of this process, which would unseat a leader or use up a short deadline."""
-
-    def __init__(self) -> None:
-        super().__init__(self._advance)
-        self._real = self._steady = clock.boottime()
-
-    def _advance(self) -> float:
-        before, self._real = self._real, clock.boottime()
-        self._steady += min(self._real - before, STEP_S_MAX)
-        return self._steady
-
-    def _left_s(self, deadline: float) -> float:
-        """Wait in short steps, so that only a stall makes a long one."""
-        return min(super()._left_s(deadline), STEP_S_MAX / 2)
-
-
-@pytest.fixture(autouse=True)
-def steady_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run the coroutine tests of this module, and of each that imports this fixture, by a `SteadyClock`."""
-    monkeypatch.setattr(clock, "NodeClock", SteadyClock)
 
 
 def wall_ms() -> int:

@@ -18,7 +18,6 @@ from mesh.names import NodeId
 from mesh.transports.stream import Stream
 from mesh.transports.tcp import dial_tcp
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, token
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.mesh.nodes import wait_linked
 
 COMMIT_NOTED_S = 1.0

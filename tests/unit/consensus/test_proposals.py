@@ -28,7 +28,6 @@ from consensus.proposals.proposer import Attempt
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger import mesh_of, propose, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 
 
 def attempt(number: int, *, size: int = 10, deadline: float = 5.0) -> Attempt:

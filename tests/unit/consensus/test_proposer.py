@@ -25,6 +25,7 @@ from consensus.proposals.proposer import (
 )
 from mesh.errors import ExhaustedError
 from mesh.names import NodeId
+from tests.tiers import sized
 
 A, B = NodeId("a"), NodeId("b")
 
@@ -267,7 +268,7 @@ class ToyLedger:
         return Applied(self.index, Done(str(self.index)))
 
 
-@settings(max_examples=200)
+@settings(max_examples=sized(65, full=200))
 @given(st.integers(0, 2**32))
 def test_decided_means_applied_once_and_expired_means_never(seed: int) -> None:
     rng = random.Random(seed)

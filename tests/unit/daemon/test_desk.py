@@ -15,7 +15,6 @@ from mesh.errors import RefusedError
 from mesh.peers.join import VerifiedJoin
 from mesh.security.identity import create_identity
 from tests.unit.consensus.test_ledger import mesh_of, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.mesh.test_admission import profile_of
 
 

@@ -17,7 +17,6 @@ from daemon.telemetry.events import EventLog
 from gossip.events import MemberAlive
 from mesh.security.trust import TrustStore
 from tests.unit.consensus.test_ledger import mesh_of, soon, token
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.consensus.test_ledger_state import member
 
 

@@ -13,7 +13,6 @@ from daemon.sql.lock_tunnels import LockTunnels
 from query.channel.messages import AboutLocks, Closed, KeeperAt, Passed, TenuresKnown
 from query.store.entries import TENURES_LEVEL
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, propose, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 
 
 def tunnels_of(member: LedgerNode) -> LockTunnels:

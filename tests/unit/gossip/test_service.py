@@ -148,6 +148,7 @@ async def test_only_so_many_exchanges_are_under_way(tmp_path: Path) -> None:
         await all_alive([asker, *others])
 
 
+@pytest.mark.real_time
 async def test_who_wakes_from_a_suspend_calls_nobody_dead_for_what_it_heard_before(tmp_path: Path) -> None:
     """The time of the suspect was over at the very moment of waking: its objection may lie unread."""
     async with gossiping(tmp_path, 2) as gossipers:

@@ -40,6 +40,7 @@ def test_shedding_lasts_while_clients_leave_and_ends_by_itself() -> None:
     assert not backlog.is_stale(59 + REMEMBERED_S, 5.0, has_left=False)
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("leaving", [0, 2 * GIVEN_UP_MIN])
 async def test_a_crowd_that_has_left_is_shed_and_who_waits_behind_it_is_served(leaving: int) -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -65,6 +66,7 @@ async def test_a_crowd_that_has_left_is_shed_and_who_waits_behind_it_is_served(l
     assert dict(server.statistics().refused).get("limit.backlog", 0) == (leaving and leaving - GIVEN_UP_MIN + 1)
 
 
+@pytest.mark.real_time
 async def test_once_the_queue_was_empty_the_next_burst_is_waited_out_again() -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = listeners[0].socket.getsockname()

@@ -22,6 +22,7 @@ from hypothesis import strategies as st
 from mesh.errors import FailedError, FreecloudError
 from scheduler.bundles.archive import Limits, extract
 from scheduler.bundles.archive_entries import PIECE_BYTES
+from tests.tiers import sized
 
 
 def tar(*members: tuple[tarfile.TarInfo, bytes]) -> bytes:
@@ -245,7 +246,7 @@ GOOD = (tar((entry("d/a"), b"hello"), (entry("b"), b"x" * 300)), zipped(("d/a", 
 
 
 @given(st.sampled_from(GOOD), st.data())
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(50, full=150), deadline=None)
 def test_any_damage_ends_in_an_error_of_ours_or_in_files_within_the_folder(good: bytes, data: st.DataObject) -> None:
     content = bytearray(good if data.draw(st.booleans()) or good[:2] == b"PK" else gzip.decompress(good))
     for _ in range(data.draw(st.integers(1, 4))):

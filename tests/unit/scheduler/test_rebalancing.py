@@ -22,6 +22,7 @@ from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread
 from scheduler.planning.model import INSTALLING, ClusterView, Plan
 from scheduler.planning.rebalancing import PAUSE_S, Rebalancer, pending_move
 from scheduler.planning.reconcile import reconcile
+from tests.tiers import sized
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, member
 from tests.unit.scheduler.test_reconcile_properties import Life, random_cluster
 
@@ -293,7 +294,7 @@ def moving(plain: Cluster, settle_s: float) -> Moving:
 
 
 @given(st.randoms(use_true_random=True))
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=sized(10, full=40), deadline=None)
 def test_moves_end_in_an_even_spread_and_never_cost_a_healthy_replica(rng: Random) -> None:
     cluster = moving(random_cluster(rng), 20.0)
     wanted = {name: rng.randint(2, 6) for name in "ab"}
@@ -326,7 +327,7 @@ def test_moves_end_in_an_even_spread_and_never_cost_a_healthy_replica(rng: Rando
 
 
 @given(st.randoms(use_true_random=True))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=sized(20, full=60), deadline=None)
 def test_moves_break_no_rule_of_the_reconciler_among_deploys_and_failures(rng: Random) -> None:
     life = Life(rng)
     life.cluster = cluster = moving(life.cluster, 1.0)

@@ -21,6 +21,7 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Resources, Rollout, Spread, decode_manifest
 from scheduler.planning.model import EXCLUSIVE_WAIT_S, Plan
 from scheduler.planning.rollout import wanted
+from tests.tiers import sized
 from tests.unit.scheduler.cluster import GIB, Cluster, Machine, assigns, member, unassigns
 
 APPS = ("a", "b")
@@ -192,13 +193,13 @@ class Life:
 
 
 @given(st.randoms(use_true_random=True))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(50, full=150), deadline=None)
 def test_in_no_life_of_a_cluster_is_a_rule_broken_and_each_comes_to_rest(rng: Random) -> None:
     Life(rng).live(40)
 
 
 @given(st.randoms(use_true_random=True))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(30, full=100), deadline=None)
 def test_spread_is_as_even_as_the_able_zones_allow(rng: Random) -> None:
     """Without a bound by capacity no zone that may take one has two replicas less than another."""
     cluster = random_cluster(rng)
@@ -218,7 +219,7 @@ def test_spread_is_as_even_as_the_able_zones_allow(rng: Random) -> None:
 
 
 @given(st.randoms(use_true_random=True))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(30, full=100), deadline=None)
 def test_at_rest_everything_is_placed_or_explained(rng: Random) -> None:
     cluster = random_cluster(rng)
     for name in APPS:

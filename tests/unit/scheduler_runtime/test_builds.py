@@ -163,6 +163,7 @@ async def test_a_lock_file_whose_tool_is_missing_says_so(tmp_path: Path) -> None
     assert "pnpm-lock.yaml needs pnpm, which this node does not have" in detail
 
 
+@pytest.mark.soak
 async def test_a_wheel_in_the_source_needs_no_leading_dot(tmp_path: Path) -> None:
     sources = VendoredSources({"requirements.txt": "--no-index\nvendor/greeting-1.0-py3-none-any.whl\n"})
     async with Node(tmp_path, LocalLedger(), sources).running() as node:

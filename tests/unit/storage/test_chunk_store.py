@@ -19,6 +19,7 @@ from storage.chunks.chunk_index import ChunkEntry
 from storage.chunks.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
 from storage.chunks.packed_segments import PackedSegments
+from tests.tiers import sized
 from tests.unit.consensus.memory_disk import MemoryDisk, PowerCut
 from tests.unit.consensus.page_cache import nothing_in_memory, share_in_memory
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
@@ -218,7 +219,7 @@ steps = st.tuples(st.sampled_from(["put", "put", "raise", "delete", "delete", "c
 
 
 @given(st.lists(steps, max_size=16), st.integers(1, 90), st.integers(0, 999), st.booleans(), st.booleans())
-@settings(max_examples=600, deadline=None)
+@settings(max_examples=sized(200, full=600), deadline=None)
 def test_what_was_acknowledged_survives_a_crash_anywhere(
     script: list[tuple[str, bytes]], stop_at: int, seed: int, only_the_process: bool, is_packed: bool
 ) -> None:

@@ -23,6 +23,7 @@ from storage.chunks.chunks import (
     ChunkCutter,
     name_of,
 )
+from tests.tiers import sized
 
 BUCKET = ChunkCipher(bytes(range(32)))
 OTHER_BUCKET = ChunkCipher(bytes(range(1, 33)))
@@ -33,7 +34,7 @@ contents = st.one_of(st.binary(max_size=100), noise, text, st.builds(lambda one,
 
 
 @given(contents)
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=sized(50, full=150), deadline=None)
 def test_what_is_sealed_opens_and_is_named_by_its_ciphertext(content: bytes) -> None:
     sealed = BUCKET.seal(content)
     assert BUCKET.open(sealed.ref, sealed.ciphertext) == content
@@ -43,7 +44,7 @@ def test_what_is_sealed_opens_and_is_named_by_its_ciphertext(content: bytes) -> 
 
 
 @given(contents, contents)
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(30, full=100), deadline=None)
 def test_equal_contents_have_equal_names_in_one_bucket_and_in_no_two(one: bytes, two: bytes) -> None:
     assert (BUCKET.seal(one).ref == BUCKET.seal(two).ref) == (one == two)
     assert BUCKET.seal(one) == ChunkCipher(bytes(range(32))).seal(one)
@@ -53,7 +54,7 @@ def test_equal_contents_have_equal_names_in_one_bucket_and_in_no_two(one: bytes,
 
 
 @given(contents)
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=sized(15, full=50), deadline=None)
 def test_another_buckets_key_opens_nothing(content: bytes) -> None:
     sealed = BUCKET.seal(content)
     with pytest.raises(DamagedError):
@@ -88,7 +89,7 @@ def test_what_repeats_takes_less_room_and_what_does_not_takes_no_more() -> None:
 
 
 @given(st.integers(0, CHUNK_BYTES))
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=sized(10, full=30), deadline=None)
 def test_lengths_tell_only_blocks(size: int) -> None:
     stored_bytes = BUCKET.seal(random.Random(3).randbytes(size)).ref.stored_bytes
     assert stored_bytes % BLOCK_BYTES == 0 or stored_bytes == SEALED_BYTES_MAX
@@ -158,7 +159,7 @@ def test_a_tag_is_taken_of_the_bytes_that_are_sealed(monkeypatch: pytest.MonkeyP
 
 
 @given(st.lists(st.integers(0, 3 * CHUNK_BYTES), max_size=5), st.integers(0, 99))
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=sized(10, full=40), deadline=None)
 def test_a_stream_is_cut_into_whole_chunks_and_a_rest(sizes: list[int], seed: int) -> None:
     rng = random.Random(seed)
     pieces = [rng.randbytes(size) for size in sizes]

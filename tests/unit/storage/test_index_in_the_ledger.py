@@ -19,7 +19,6 @@ from storage.index.index_entries import FILES, Change, DeleteObject, MakeBucket
 from storage.index.index_rules import PART
 from storage.index.index_tables import IndexTables, open_index
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, propose, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.storage.test_index_model import put
 
 OBJECTS = 120

@@ -43,6 +43,7 @@ from storage.index.index_entries import (
     Versioning,
 )
 from storage.index.index_tables import FIRST_TABLES, INDEX_TABLES, IndexTables
+from tests.tiers import sized
 from tests.tools.index_model import IndexModel, list_page
 from tests.unit.storage.test_index_model import NOBODY, code_of, put
 
@@ -284,7 +285,7 @@ class SideBySide(RuleBasedStateMachine):
 
 TestSideBySide = SideBySide.TestCase
 TestSideBySide.settings = settings(
-    max_examples=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=sized(10, full=30), deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )  # each has a file of its own, and many a sync
 
 

@@ -41,6 +41,7 @@ from storage.index.index_uploads import (
     UploadEntry,
     entry_for,
 )
+from tests.tiers import sized
 from tests.unit.storage.test_index_model import NOBODY, code_of, put
 
 KEYS = st.sampled_from(["a", "a/b", "ü"])
@@ -289,7 +290,7 @@ def test_metadata_changes_only_on_the_expected_object(tmp_path: Path, in_place: 
 def test_an_unreadable_entry_is_refused(tmp_path: Path) -> None:
     index = Index(tmp_path)
 
-    @settings(max_examples=30)
+    @settings(max_examples=sized(10, full=30))
     @given(st.binary(max_size=50))
     def refused(entry: bytes) -> None:
         assert code_of(index.run(ChangeUpload("photos", "1", False, entry))) == "unreadable"

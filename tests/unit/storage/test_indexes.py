@@ -34,7 +34,6 @@ from storage.maintenance.expiry import Expirer
 from storage.maintenance.rekey import Rekey
 from storage.objects.service import Files
 from tests.unit.consensus.test_ledger import LedgerNode, Mesh, mesh_of, soon, wall_ms
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.storage.test_index_in_the_ledger import with_index
 from tests.unit.storage.test_index_model import put
 

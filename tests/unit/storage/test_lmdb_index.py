@@ -19,6 +19,7 @@ from storage.chunks.chunk_index import ChunkEntry, ChunkTotals, Place
 from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
 from storage.chunks.lmdb_index import FILE, MAP_BYTES_MIN, MARK, LmdbIndex
+from tests.tiers import sized
 from tests.unit.storage.memory_folders import MemoryIndex
 
 LARGE = bytes(PACKED_BYTES_MAX + 1)
@@ -184,7 +185,7 @@ names = st.sampled_from([bytes((first,)) * 32 for first in (0, 1, 0x74, 0x75, 0x
 
 
 @given(st.lists(st.dictionaries(names, st.none() | entries), max_size=6))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(30, full=100), deadline=None)
 def test_it_knows_what_a_dictionary_would(batches: list[dict[bytes, ChunkEntry | None]]) -> None:
     with TemporaryDirectory() as folder:
         index, plain = LmdbIndex(Path(folder)), MemoryIndex()
@@ -197,6 +198,7 @@ def test_it_knows_what_a_dictionary_would(batches: list[dict[bytes, ChunkEntry |
         index.close()
 
 
+@pytest.mark.soak
 def test_the_map_grows_before_it_is_full(tmp_path: Path) -> None:
     index = LmdbIndex(tmp_path)
     index.forget_earlier()

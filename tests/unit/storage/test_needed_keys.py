@@ -36,6 +36,7 @@ from storage.index.index_entries import (
 from storage.index.index_rules import PART
 from storage.index.seal_counts import SealCounts, counted
 from storage.maintenance.rekey import Rekey
+from tests.tiers import sized
 from tests.tools.index_model import IndexModel
 from tests.unit.consensus.test_leader_duties import plan
 from tests.unit.consensus.test_ledger_state import Script, member
@@ -141,4 +142,4 @@ class Late(RuleBasedStateMachine):
 
 
 TestLate = Late.TestCase
-TestLate.settings = settings(max_examples=50, suppress_health_check=[HealthCheck.too_slow])
+TestLate.settings = settings(max_examples=sized(15, full=50), suppress_health_check=[HealthCheck.too_slow])

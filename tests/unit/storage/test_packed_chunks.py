@@ -18,6 +18,7 @@ from storage.chunks.chunks import SEALED_BYTES_MAX, name_of
 from storage.chunks.compaction import Compaction
 from storage.chunks.packed_records import HEADER_BYTES, Record, State, find_record, pack_header, parse_header
 from storage.chunks.packed_segments import PackedSegments
+from tests.tiers import sized
 from tests.unit.consensus.memory_disk import MemoryDisk
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
 
@@ -45,7 +46,7 @@ actions = st.tuples(st.sampled_from(["put", "put", "delete", "compact", "close",
 
 
 @given(st.lists(actions, max_size=30))
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=sized(100, full=300), deadline=None)
 def test_it_holds_what_a_dictionary_would(script: list[tuple[str, list[bytes]]]) -> None:
     folders, index = MemoryFolders(), MemoryIndex()
     store, plain = store_on(folders, index), dict[bytes, int]()

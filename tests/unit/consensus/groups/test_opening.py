@@ -13,7 +13,6 @@ from consensus.log.disk import NoSpace
 from storage.index.index_entries import MakeBucket
 from storage.index.index_rules import part_of
 from tests.unit.consensus.test_ledger import mesh_of, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.storage.test_index_in_the_ledger import with_index
 from tests.unit.storage.test_indexes import SLOT, Filer, allow_groups
 

@@ -9,6 +9,7 @@ from consensus.groups.state import Enrol
 from consensus.groups.steward import Change, HandOver, Step, Wait, next_step
 from consensus.raft.messages import configuration_of
 from mesh.names import NodeId
+from tests.tiers import sized
 
 NODES = [NodeId(name) for name in "abcdefgh"]
 SOME = st.frozensets(st.sampled_from(NODES), max_size=5)
@@ -37,7 +38,7 @@ def test_a_leader_that_is_not_wished_for_hands_over_and_with_no_wish_all_stay() 
 
 
 @given(SOME.filter(bool), SOME, SOME.filter(bool), SOME, SOME, st.data())
-@settings(max_examples=500)
+@settings(max_examples=sized(165, full=500))
 def test_any_configuration_comes_to_the_wish_in_few_steps_and_never_back(
     voters: frozenset[NodeId],
     learners: frozenset[NodeId],

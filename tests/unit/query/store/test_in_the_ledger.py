@@ -22,7 +22,6 @@ from query.store.proposing import propose
 from query.store.tables import StoreTables, open_store
 from query.types import INT4
 from tests.unit.consensus.test_ledger import LedgerNode, mesh_of, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.query.store.script import packed, table_of
 
 KEY = bytes(32)

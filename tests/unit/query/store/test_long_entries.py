@@ -22,7 +22,6 @@ from query.catalog.definitions import CATALOG, ForeignKey, Key
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
 from query.types import INT4
 from tests.unit.consensus.test_ledger import mesh_of, soon
-from tests.unit.consensus.test_ledger import steady_clock as steady_clock
 from tests.unit.query.store.script import Script, packed, table_of
 from tests.unit.query.store.test_in_the_ledger import commit, store_of, with_store
 

@@ -3,28 +3,14 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import cluster
-
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/client.md").read_text()
-
-
-@pytest.fixture(scope="module")
-def node():
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    try:
-        with cluster(folder) as mesh:
-            yield mesh.add()
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +47,7 @@ def test_the_python_example_prints_a_row_and_an_error_code(remote, tmp_path):
     assert done.stdout.splitlines() == ["True", "[[42]]", "not-found"], done.stderr
 
 
+@pytest.mark.soak
 def test_a_generated_typescript_client_queries_the_database(node, remote, tmp_path):
     modules = ROOT / "dashboard/node_modules"
     if not (modules / ".bin/tsc").exists():

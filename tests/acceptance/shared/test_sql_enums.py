@@ -7,8 +7,6 @@ from contextlib import ExitStack
 import psycopg
 import pytest
 
-from bench.meshes import scratch
-from tests.e2e.cluster import cluster
 from tests.e2e.teller import connect
 
 ROWS = 6000
@@ -17,10 +15,8 @@ ROWS = 6000
 pytestmark = pytest.mark.soak
 
 
-def test_all_nodes_agree_on_labels_and_their_order() -> None:
-    with scratch() as folder, cluster(folder) as mesh, ExitStack() as stack:
-        mesh.start(3)
-        mesh.wait_voters()
+def test_all_nodes_agree_on_labels_and_their_order(mesh) -> None:
+    with ExitStack() as stack:
         clients = [stack.enter_context(connect(node)) for node in mesh.nodes]
         first, second, third = clients
         first.execute("CREATE TYPE urgency AS ENUM ('low', 'high')")

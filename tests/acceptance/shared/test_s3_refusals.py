@@ -9,10 +9,8 @@ import base64
 import hashlib
 import http.client
 import os
-import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 from xml.etree.ElementTree import fromstring
@@ -24,7 +22,7 @@ from botocore.httpchecksum import Crc32Checksum
 from storage.s3.operation import XML_BYTES_MAX
 from storage.s3.request import AccessKey
 from storage.s3.signature import UNSIGNED_PAYLOAD
-from tests.e2e.cluster import Daemon, cluster
+from tests.e2e.cluster import Daemon
 from tests.e2e.s3 import create_key, endpoint_of, s3_client
 from tests.unit.storage.s3_signing import SIGNED_CHUNKS, SIGNED_TRAILER, UNSIGNED_TRAILER, Signer
 
@@ -61,9 +59,8 @@ class Port:
 
 
 @pytest.fixture(scope="module")
-def shared_port() -> Iterator[Port]:
-    with tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder, cluster(Path(folder)) as made:
-        yield Port(made.start(1)[0])
+def shared_port(node: Daemon) -> Port:
+    return Port(node)
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ import io
 import json
 import os
 import random
-import shutil
 import signal
 import socket
 import subprocess
@@ -25,26 +24,21 @@ import pytest
 from cli.storage.paths import listed, path_of
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
-from tests.e2e.cluster import WAIT_S, Daemon, cluster, wait_until
+from tests.e2e.cluster import WAIT_S, Cluster, Daemon, wait_until
 from tests.e2e.terminal import in_terminal
 from tests.tiers import missing_data
 
-DATA = Path(__file__).parents[3] / "shared/data/files"
+DATA = Path(__file__).parents[4] / "shared/data/files"
 MIB = 1024 * 1024
 LARGE = random.Random(1).randbytes(3 * MIB + 17)
 
 
 @pytest.fixture(scope="module")
-def nodes() -> Iterator[list[Daemon]]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    try:
-        with cluster(folder) as made:
-            first, _ = made.start(2)
-            first.client.call("PUT", "/v1/buckets/files")
-            first.client.send_file("PUT", path_of("files", "large/a"), io.BytesIO(LARGE))
-            yield made.nodes
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
+def nodes(mesh: Cluster) -> list[Daemon]:
+    client = mesh.nodes[0].client
+    client.call("PUT", "/v1/buckets/files")
+    client.send_file("PUT", path_of("files", "large/a"), io.BytesIO(LARGE))
+    return mesh.nodes[:2]
 
 
 class Narrow:
@@ -189,7 +183,7 @@ def test_other_systems_are_remote_clients(nodes: list[Daemon], tmp_path: Path, s
 
     def run(*words: str | Path, status: int = 0) -> bytes:
         command = [sys.executable, "-m", "tests.tools.other_system", system, *words]
-        done = subprocess.run(command, capture_output=True, env=remote, cwd=Path(__file__).parents[2], timeout=WAIT_S)
+        done = subprocess.run(command, capture_output=True, env=remote, cwd=Path(__file__).parents[3], timeout=WAIT_S)
         assert done.returncode == status, done.stderr
         return done.stderr if status else done.stdout
 

@@ -9,7 +9,6 @@ import pty
 import random
 import select
 import shlex
-import shutil
 import signal
 import struct
 import subprocess
@@ -27,7 +26,7 @@ from daemon.client import Client
 from daemon.client_websocket import WebSocket, open_websocket
 from mesh.errors import FreecloudError
 from scheduler.runtimes.procfs import processes_with_arguments
-from tests.e2e.cluster import COMMAND, WAIT_S, Daemon, cluster, wait_until
+from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.earlier import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
@@ -66,20 +65,14 @@ class Mesh:
 
 
 @pytest.fixture(scope="module")
-def mesh() -> Iterator[Mesh]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    folder.chmod(0o711)
-    try:
-        with cluster(folder / "mesh") as made:
-            nodes = made.start(2)
-            (folder / "app").mkdir()
-            (folder / "app" / "app.yaml").write_text(MANIFEST)
-            done = nodes[0].run("deploy", "--manifest", str(folder / "app" / "app.yaml"))
-            assert done.status == 0, done.err
-            [placed] = nodes[0].client.get("/v1/apps/web")["placed"]
-            yield Mesh(*sorted(nodes, key=lambda node: node.name != placed["node"]))
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
+def mesh(mesh: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Mesh:
+    manifest = tmp_path_factory.mktemp("app") / "app.yaml"
+    manifest.write_text(MANIFEST)
+    done = mesh.nodes[0].run("deploy", "--manifest", str(manifest))
+    assert done.status == 0, done.err
+    mesh.wait_applied()
+    [placed] = mesh.nodes[0].client.get("/v1/apps/web")["placed"]
+    return Mesh(*sorted(mesh.nodes, key=lambda node: node.name != placed["node"])[:2])
 
 
 class Terminal:

@@ -9,10 +9,8 @@ from __future__ import annotations
 import concurrent.futures
 import itertools
 import json
-import shutil
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import Cluster, Daemon, Done, cluster, wait_until
+from tests.e2e.cluster import Cluster, Daemon, Done, wait_until
 
 SOON = {"deadline": "10s"}
 """For a rollout that is to fail: time enough to start and fail a few times, on however busy a machine. Those that are
@@ -56,18 +54,6 @@ signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=server.
 server.serve_forever(poll_interval=0.1)
 print(os.environ["FREECLOUD_REPLICA"], "ends", flush=True)
 """
-
-
-@pytest.fixture(scope="module")
-def mesh() -> Iterator[Cluster]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    folder.chmod(0o711)  # an app's own user passes through
-    try:
-        with cluster(folder / "mesh") as made:
-            made.start(3)
-            yield made
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 class App:
@@ -251,6 +237,7 @@ def test_a_release_that_never_gets_healthy_takes_nothing_away_and_says_why(
     assert "release 2 failed" in worked(app.apps("why"))
 
 
+@pytest.mark.soak
 def test_a_first_release_that_fails_stays_and_is_explained_by_its_last_words(failures: dict[str, Failure]) -> None:
     app, done = failures["first"].app, failures["first"].done
     assert done.status == 1
@@ -391,6 +378,7 @@ def test_a_replica_that_ends_is_started_again_and_counted(app: App) -> None:
     assert "exit status 5" in worked(app.apps("logs"))
 
 
+@pytest.mark.soak
 def test_one_that_keeps_ending_is_given_up_when_the_manifest_says_so(app: App) -> None:
     restart = {"backoff": "100ms..200ms", "give_up_after": 2}
     assert app.deploy("crash", restart=restart, rollout={"deadline": "1s"}).status == 1

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import http.client
-import shutil
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -15,7 +12,7 @@ from botocore.exceptions import ClientError
 
 from daemon.cdn.management import TEST_PATH
 from tests.e2e.cloudflare import TOKEN, ZONE, cloudflare
-from tests.e2e.cluster import Cluster, Daemon, cluster, wait_until
+from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.s3 import create_key, endpoint_of, s3_client
 from tests.e2e.varnish import VARNISHD, varnish
 
@@ -26,15 +23,6 @@ class Reply(NamedTuple):
     status: int
     headers: dict[str, str]
     body: bytes
-
-
-@pytest.fixture(scope="module")
-def mesh() -> Iterator[Cluster]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    with cluster(folder) as made:
-        made.start(2)
-        yield made
-    shutil.rmtree(folder, ignore_errors=True)
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +55,7 @@ def wait_for_header(url: str, name: str, value: str) -> None:
 
 
 def test_a_public_bucket_serves_current_objects_and_nothing_else(mesh: Cluster, s3: Any) -> None:
-    first, second = mesh.nodes
+    first, second = mesh.nodes[:2]
     s3.create_bucket(Bucket="photos")
     s3.put_bucket_versioning(Bucket="photos", VersioningConfiguration={"Status": "Enabled"})
     old = s3.put_object(Bucket="photos", Key="a.txt", Body=b"old")["VersionId"]
@@ -172,7 +160,7 @@ def test_cors_rules_let_a_browser_upload_by_presigned_url(mesh: Cluster, s3: Any
 
 @pytest.mark.skipif(VARNISHD is None, reason="Varnish is not installed")
 def test_varnish_misses_hits_and_is_purged_by_a_write_through_another_node(mesh: Cluster, s3: Any) -> None:
-    writer, origin = mesh.nodes
+    writer, origin = mesh.nodes[:2]
     s3.create_bucket(Bucket="cached")
     for key in ("docs/index.html", "a (1).txt", "kept.txt"):
         s3.put_object(Bucket="cached", Key=key, Body=b"one")
@@ -253,7 +241,7 @@ def test_every_kind_of_change_is_purged_at_cloudflare(mesh: Cluster, s3: Any, tm
 
 @pytest.mark.soak
 def test_failed_purges_are_counted_and_retried(mesh: Cluster, s3: Any) -> None:
-    first, second = mesh.nodes
+    first, second = mesh.nodes[:2]
     s3.create_bucket(Bucket="retry")
     storage(first, "public", "retry")
     with cloudflare() as double:

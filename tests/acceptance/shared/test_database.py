@@ -5,10 +5,7 @@ from __future__ import annotations
 import os
 import re
 import select
-import shutil
 import subprocess
-import tempfile
-from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
@@ -21,22 +18,10 @@ from daemon.config.home import Home
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError
 from tests.conformance.test_backup import SHOP
-from tests.e2e.cluster import COMMAND, WAIT_S, Cluster, cluster
+from tests.e2e.cluster import COMMAND, WAIT_S, Cluster
 from tests.e2e.sql import ask, psql
 from tests.e2e.terminal import in_terminal
 from tests.postgres import Postgres
-
-
-@pytest.fixture(scope="module")
-def mesh() -> Iterator[Cluster]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    folder.chmod(0o711)  # an app's own user passes through
-    try:
-        with cluster(folder) as made:
-            made.start(2)
-            yield made
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 @pytest.mark.parametrize("way", [(), ("--tcp",)], ids=["socket", "tcp"])
@@ -47,7 +32,7 @@ def test_psql_needs_the_address_alone(mesh: Cluster, way: tuple[str, ...]) -> No
 
 
 def test_what_one_node_has_written_the_other_reads(mesh: Cluster) -> None:
-    first, second = mesh.nodes
+    first, second = mesh.nodes[:2]
     ask(first, "CREATE TABLE guests (id int PRIMARY KEY, name text)")
     ask(first, "INSERT INTO guests VALUES ($1, $2)", "1", "Ada")
     assert ask(second, "SELECT id, name FROM guests", "--csv") == "id,name\n1,Ada\n"
@@ -132,7 +117,7 @@ def test_a_query_tells_of_rows_that_it_does_not_show(mesh: Cluster) -> None:
 
 
 def test_psql_copies_a_file_in_through_one_node_and_out_through_another(mesh: Cluster, tmp_path: Path) -> None:
-    first, second = (node.run("db", "url").out.strip() for node in mesh.nodes)
+    first, second = (node.run("db", "url").out.strip() for node in mesh.nodes[:2])
     rows, file = '1,"ä,\n""b"\n2,\n3,""\n', tmp_path / "rows.csv"
     file.write_text(rows)
     psql(second, "CREATE TABLE copied (id int, t text)", f"\\copy copied FROM '{file}' CSV")
@@ -163,7 +148,7 @@ def test_a_script_of_the_shell_does_no_half_of_a_transaction(mesh: Cluster, line
 
 
 def test_a_backup_of_one_node_is_restored_through_another(mesh: Cluster, tmp_path: Path) -> None:
-    first, second = mesh.nodes
+    first, second = mesh.nodes[:2]
     ask(first, "CREATE TABLE kept (id int PRIMARY KEY, name text); INSERT INTO kept VALUES (1, 'Ada'), (2, NULL)")
     ask(first, "CREATE DATABASE other")
     file = str(tmp_path / "all.sql")
@@ -253,7 +238,7 @@ def test_migrations_through_two_nodes_at_once_are_done_once_and_a_dry_run_not_at
     (tmp_path / "1.sql").write_text("INSERT INTO runs SELECT 1 FROM pg_sleep(0.3)", "utf-8-sig")
     words = "db", "migrate", str(tmp_path), *place
     assert mesh.nodes[0].run(*words, "--dry-run").out == "pending 1.sql\n"
-    runs = [node.begin(*words) for node in mesh.nodes]
+    runs = [node.begin(*words) for node in mesh.nodes[:2]]
     loser, winner = sorted(run.communicate(timeout=WAIT_S) for run in runs)
     assert winner[0] == "applied 1.sql\n"
     assert "another client is applying 1.sql" in loser[1] or "nothing to do" in loser[1]
@@ -290,11 +275,11 @@ def test_a_backup_makes_the_same_database_again(mesh: Cluster, shop: str, tmp_pa
 
 
 def test_pg_dump_reads_one_node_and_pg_restore_fills_another(mesh: Cluster, postgres: Postgres) -> None:
-    first, second = mesh.nodes
+    first, second = mesh.nodes[:2]
     ask(first, "CREATE DATABASE dumped")
     ask(first, "CREATE DATABASE filled")
     ask(first, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES", "--database", "dumped")
-    source, target = (node.run("db", "url").out.strip() for node in mesh.nodes)
+    source, target = (node.run("db", "url").out.strip() for node in mesh.nodes[:2])
     dump = subprocess.check_output([postgres.programs / "pg_dump", "-Fc", f"{source}&dbname=dumped"], timeout=60)
     restore = [str(postgres.programs / "pg_restore"), "-d", f"{target}&dbname=filled"]
     subprocess.run(restore, input=dump, check=True, timeout=60)

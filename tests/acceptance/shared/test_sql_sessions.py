@@ -9,7 +9,7 @@ import os
 import random
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from itertools import count
 
@@ -17,14 +17,13 @@ import psycopg
 import pytest
 import trio
 
-from bench.meshes import scratch
 from daemon.config.home import SQL_PORT, Home
 from daemon.sql.sql_access import OWNER
 from query.errors import SqlError
 from query.prepared import Row
 from query.types import Value
-from tests.acceptance.test_sql_promises import DONE, told
-from tests.e2e.cluster import Cluster, Daemon, cluster
+from tests.e2e.cluster import Cluster, Daemon
+from tests.e2e.sql import clear_databases
 from tests.e2e.teller import Connection, connect
 from tests.tools.append_histories import Appender, Outcome, anomalies
 from tests.unit.query.appending import CLIENTS, LEVELS, PREPARED, TABLES, Ask, Client
@@ -46,14 +45,6 @@ CHOSEN = [
     if os.environ.get("ALL_CONVERSATIONS")
     or (number % ONE_IN == 0 and not any(HURRIED.search(line.text) for line in conversation.lines))
 ]
-
-
-@pytest.fixture(scope="module")
-def mesh() -> Iterator[Cluster]:
-    with scratch() as folder, cluster(folder) as made:
-        made.start(3)
-        made.wait_voters()
-        yield made
 
 
 def over_the_wire(connection: Connection, rng: random.Random) -> Ask:
@@ -96,31 +87,15 @@ async def test_lists_that_are_appended_to_through_all_nodes_show_no_anomaly(mesh
             assert anomalies(level, history, final) == []
 
 
-def clear(node: Daemon) -> None:
-    """Leave nothing of the last conversation."""
-    with connect(node) as client:
-        client.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()")
-        schemas = "SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema)'"
-        for (schema,) in client.execute(schemas.encode()).fetchall():
-            assert told(client, f'DROP SCHEMA "{schema}" CASCADE') == DONE
-        assert told(client, "CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO public") == DONE
-        roles = "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' AND rolname <> current_user"
-        for (role,) in client.execute(roles.encode()).fetchall():
-            assert told(client, f'DROP ROLE "{role}"') == DONE
-
-
 @pytest.mark.parametrize(("setup", "conversation"), CHOSEN)
 def test_a_follower_says_what_postgresql_says(mesh: Cluster, setup: list[str], conversation: Conversation) -> None:
-    def converse() -> None:
-        leader = mesh.leader()
-        follower = next(node for node in mesh.nodes if node is not leader)
-        clear(follower)
-        server = Server(Home(follower.home).sql / f".s.PGSQL.{SQL_PORT}", OWNER, OWNER)
-        found = trio.run(held, server, setup, conversation)
-        for ours, right in zip(found.lines, conversation.lines, strict=True):
-            assert ours.heard == (right.instead or right.heard), right.text
-
-    mesh.in_one_term(converse)
+    leader = mesh.leader()
+    follower = next(node for node in mesh.nodes if node is not leader)
+    clear_databases(follower)
+    server = Server(Home(follower.home).sql / f".s.PGSQL.{SQL_PORT}", OWNER, OWNER)
+    found = trio.run(held, server, setup, conversation)
+    for ours, right in zip(found.lines, conversation.lines, strict=True):
+        assert ours.heard == (right.instead or right.heard), right.text
 
 
 if __name__ == "__main__":

@@ -2,24 +2,15 @@
 
 from __future__ import annotations
 
-import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
-
-from tests.e2e.cluster import cluster
 
 HANDS = 8
 
 
-def test_labels_that_are_set_at_the_same_moment_all_stay() -> None:
-    with (
-        tempfile.TemporaryDirectory(prefix="fc-", dir="/tmp") as folder,
-        cluster(Path(folder)) as mesh,
-        ThreadPoolExecutor(HANDS) as people,
-    ):
-        (node,) = mesh.start(1)
+def test_labels_that_are_set_at_the_same_moment_all_stay(node) -> None:
+    with ThreadPoolExecutor(HANDS) as people:
         at_once = threading.Barrier(HANDS)
 
         def label(number: int) -> dict[str, Any]:

@@ -2,25 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-import pytest
-
-from tests.e2e.cluster import Daemon, Done, cluster
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[Daemon]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    try:
-        with cluster(folder) as mesh:
-            yield mesh.add()
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
+from tests.e2e.cluster import Daemon, Done
 
 
 def deploy(node: Daemon, source: Path, files: dict[str, str]) -> Done:

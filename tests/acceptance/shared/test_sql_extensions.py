@@ -2,30 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 
-from bench.meshes import scratch
 from tests.acceptance.test_sql_promises import value
 from tests.conformance.test_extensions import SCHEMA
-from tests.e2e.cluster import Cluster, Daemon, cluster
+from tests.e2e.cluster import Cluster, Daemon
 from tests.e2e.teller import connect
 
 pytestmark = pytest.mark.soak
 
 
 @pytest.fixture(scope="module")
-def mesh() -> Iterator[Cluster]:
-    with scratch() as folder, cluster(folder) as made:
-        made.start(3)
-        made.wait_voters()
-        with connect(made.nodes[0]) as client:
-            client.execute(SCHEMA)
-            client.execute("CREATE TABLE visits (name citext PRIMARY KEY, n int)")
-        yield made
+def mesh(mesh: Cluster) -> Cluster:
+    with connect(mesh.nodes[0]) as client:
+        client.execute(SCHEMA)
+        client.execute("CREATE TABLE visits (name citext PRIMARY KEY, n int)")
+    return mesh
 
 
 def test_spellings_of_one_key_from_different_nodes_meet_in_one_row(mesh: Cluster) -> None:
@@ -35,13 +30,10 @@ def test_spellings_of_one_key_from_different_nodes_meet_in_one_row(mesh: Cluster
                 upsert = "INSERT INTO visits VALUES (%s, 1) ON CONFLICT (name) DO UPDATE SET n = visits.n + 1"
                 client.execute(upsert, (f"{name}{number}",))
 
-    def run() -> None:
-        with connect(mesh.nodes[0]) as client, ThreadPoolExecutor(3) as threads:
-            client.execute("DELETE FROM visits")
-            list(threads.map(visit, mesh.nodes, ("änne", "ÄNNE", "Änne")))
-            assert client.execute("SELECT count(*), min(n), max(n) FROM visits").fetchone() == (20, 3, 3)
-
-    mesh.in_one_term(run)
+    with connect(mesh.nodes[0]) as client, ThreadPoolExecutor(3) as threads:
+        client.execute("DELETE FROM visits")
+        list(threads.map(visit, mesh.nodes, ("änne", "ÄNNE", "Änne")))
+        assert client.execute("SELECT count(*), min(n), max(n) FROM visits").fetchone() == (20, 3, 3)
 
 
 def test_long_statements_use_the_functions_and_settings_of_their_session(mesh: Cluster) -> None:

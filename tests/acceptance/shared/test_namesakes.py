@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
-import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Daemon, cluster, wait_until
+from tests.e2e.cluster import Daemon, wait_until
 
 MANIFEST = """\
 name: {name}
@@ -17,14 +14,6 @@ source: {source}
 command: echo I am {name}; exec python3 -m http.server $PORT
 replicas: 2
 """
-
-
-@pytest.fixture
-def node() -> Iterator[Daemon]:
-    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
-    with cluster(folder) as made:
-        yield made.add()
-    shutil.rmtree(folder, ignore_errors=True)
 
 
 def deploy(node: Daemon, name: str, folder: Path) -> None:

@@ -38,6 +38,13 @@ class Previous:
     last_complete: str = ""
 
 
+def previous_of(job: dict[str, Any]) -> Previous:
+    """Read a job's earlier archives. A daemon from before an upgrade names only the last complete one."""
+    if "previous" not in job:
+        return Previous(name="~", last_complete=job["last_complete"])  # "~" sorts after every archive's name
+    return Previous(**job["previous"] or {})
+
+
 def run(job: dict[str, Any]) -> dict[str, Any]:
     schedule = job["schedule"]
     try:
@@ -49,7 +56,7 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
         memory_kib, passes, salt, secret = schedule["key"].split(":")
         key = ArchiveKey(bytes.fromhex(salt), int(memory_kib), int(passes), bytes.fromhex(secret))
         client, home = Client(Path(job["socket"])), Path(job["home"])
-        previous, marker = Previous(**job.get("previous") or {}), schedule.get("marker", "")
+        previous, marker = previous_of(job), schedule.get("marker", "")
         return {"result": back_up(place, key, client, home, keep=schedule["keep"], previous=previous, marker=marker)}
     except OSError as error:
         raise FailedError(f"cannot write to {schedule['location']}", why=_cause(error)) from error

@@ -117,3 +117,12 @@ def test_incomplete_archives_open_the_alert_and_push_out_no_complete_one(runs):
     mended = runs.run()
     assert (runs.kept(), runs.alerts()) == ([complete[2], partial[2], mended], [])
     assert {mended, runs.run(), runs.record.schedule.marker} == set(runs.folder.files())
+
+
+def test_a_job_from_an_older_daemon_keeps_the_last_complete_archive(runs):
+    mesh = "aaaaaaaa1111"
+    complete, *later = names = [schedule_child.scheduled_name(mesh, time) for time in range(4)]
+    for name in names:
+        (runs.path / name).touch()
+    schedule_child.prune(runs.folder, mesh, later[-1], 2, schedule_child.previous_of({"last_complete": complete}))
+    assert complete in runs.kept()

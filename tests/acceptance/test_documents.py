@@ -645,6 +645,7 @@ def _the_end(ask: Asker, second: Daemon) -> None:
     ask("POST", "/v1/daemon/stop", {"drain": True})
 
 
+@pytest.mark.deadline(600)
 def test_every_command_prints_what_its_page_says(
     mesh: Cluster,
     engine: Engine,

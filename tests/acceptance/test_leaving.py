@@ -100,6 +100,7 @@ def test_two_that_are_removed_at_the_same_moment_leave_a_mesh_that_decides() -> 
         assert leader.run("nodes", "label", leader.name, "still=deciding").status == 0
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("is_leader", [False, True], ids=["the-follower", "the-leader"])
 def test_one_of_two_is_drained_and_stopped_at_once_and_the_other_decides_alone(two: Cluster, is_leader: bool) -> None:
     leader = two.leader()

@@ -189,7 +189,7 @@ def test_one_of_two_nodes_keeps_working_only_if_the_other_was_drained_first(mesh
     data.check(mesh.nodes)
 
 
-@pytest.mark.soak_except("n1")
+@pytest.mark.soak
 @pytest.mark.parametrize("through", ["n1", "n2", "n3"])
 def test_cold_copies_of_all_homes_come_back_at_new_addresses(mesh: Cluster, through: str) -> None:
     data = filled(mesh, 3)

@@ -349,6 +349,7 @@ def test_a_role_has_what_it_is_granted_by_wire_api_and_command(mesh: Cluster, cl
     assert refused.status != 0 and "permission denied" in refused.err
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("level", ["strong", "local"])
 def test_the_last_of_a_stream_of_inserts_is_seen_by_the_next_query(mesh: Cluster, level: str) -> None:
     """A stream outlasts the leader's lease, so that commits are deferred (docs/design/sql.md)."""

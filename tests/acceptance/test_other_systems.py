@@ -3,17 +3,30 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Daemon, Done
+from tests.e2e.cluster import Daemon, Done, cluster
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[2]
 MANIFEST = "\ufeffname: site\r\ncommand: python -m http.server $PORT\r\ninstall: requirements.txt\r\n"
 SYSTEMS = ("macos", "windows")
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Daemon]:
+    folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
+    try:
+        with cluster(folder) as made:
+            yield made.start(1)[0]
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 @pytest.fixture(scope="module")

@@ -189,9 +189,12 @@ class LocalReplicas:
         try:
             yield
         finally:
-            self.tunnels_open -= 1
-            if self._is_stopping and not self.tunnels_open:
-                self._no_tunnels.set()
+            self._end_tunnel()
+
+    def _end_tunnel(self) -> None:
+        self.tunnels_open -= 1
+        if self._is_stopping and not self.tunnels_open:
+            self._no_tunnels.set()
 
     async def drain_tunnels(self, deadline: float) -> None:
         """Refuse new tunnels, and wait for open ones. Other nodes close their idle ones when they hear of the stop."""

@@ -122,6 +122,7 @@ async def begin(store: Alone) -> SqlSession:
 
 async def attempt(store: Alone, writer: SqlSession, points: SafePoints, text: str, level: str, chosen: int) -> object:
     """Stop a statement, repeat it if it times out, and return its outcome and what the transaction sees afterwards."""
+    gc.collect(0)  # closes the shared connections of the last attempt's `Sessions`
     session = await begin(store)
     for before in (f"BEGIN ISOLATION LEVEL {level}", "INSERT INTO child VALUES (3, 3)", "SAVEPOINT s"):
         await say(session, before)
@@ -137,7 +138,6 @@ async def attempt(store: Alone, writer: SqlSession, points: SafePoints, text: st
     ticks = await say(writer, "UPDATE clock SET ticks = ticks + 1 RETURNING ticks")
     assert await say(session, "SELECT max(ticks) FROM clock") == ticks, "the session has kept an old snapshot"
     await session.close()
-    gc.collect(0)
     return outcome, contents
 
 

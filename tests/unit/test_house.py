@@ -23,7 +23,6 @@ LONGER_FILES: dict[str, str] = {
     "daemon/node.py": "the wiring of a trusted node",
     "query/bind/expressions.py": "binding each kind of expression",
     "query/execution/rules.py": "checking unique and foreign keys",
-    "query/execution/rules.py": "checking unique and foreign keys within a transaction",
     "storage/objects/service.py": "the operations on buckets and objects",
     "storage/replication/replicator.py": "sending chunks to their nodes, and serving them",
 }

@@ -200,8 +200,11 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"BackupFailure", "Job", "LostObject", "SandboxProblem", "Upgrade"}
+NEVER_MET = {"BackupFailure", "Job", "LostObject", "Upgrade"}
 """Documents that an idle, healthy mesh of one version never returns."""
+
+MAYBE_MET = {"SandboxProblem"}
+"""Documents that depend on the machine and the user."""
 
 
 @pytest.fixture
@@ -353,7 +356,7 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _the_end(ask, second)
     every = {(method, path) for path, methods in ask.paths.items() for method in methods}
     assert ask.asked == every
-    assert set(ask.check.schemas) - ask.check.met == NEVER_MET
+    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET == NEVER_MET
 
 
 def _members(ask: Asker, second: Daemon) -> None:

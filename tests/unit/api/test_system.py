@@ -15,6 +15,7 @@ from consensus.ledger.records import MemberStatus
 from consensus.raft.messages import Configuration
 from daemon.api.system import _stop
 from daemon.config.home import Home
+from daemon.config.limits import NodeLimits
 from daemon.services import Services
 from daemon.telemetry.changes import Pulse
 from gossip.members import MemberState
@@ -95,6 +96,8 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         started_at=trio.current_time(),
         groups=SimpleNamespace(until_others_lead=never_done),
         is_ending=lambda: is_ending,
+        config=SimpleNamespace(limits=NodeLimits()),
+        runner=SimpleNamespace(wait_drained=trio.lowlevel.checkpoint),
     )
     view.is_indirect = False
 

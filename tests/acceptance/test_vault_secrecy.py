@@ -5,9 +5,12 @@ from __future__ import annotations
 import base64
 import json
 import secrets
+import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from tests.e2e.cluster import WAIT_S, cluster, wait_until
 from tests.e2e.secret_search import files_in, found_in, memory_of, record_commands
@@ -28,6 +31,7 @@ def test_the_search_finds_each_encoding_at_each_alignment():
             assert found_in([encode(prefix + secret + b"rest")], {"it": secret, "other": secret[::-1]}) == {"it"}
 
 
+@pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
 def test_no_credential_reaches_a_node_that_was_neither_unlocked_nor_allowed(tmp_path_factory):
     tmp_path = tmp_path_factory.mktemp("v")  # short enough for the socket in a container's home
     passphrase, planted = secrets.token_urlsafe(24), f"p{secrets.token_hex(12)}"

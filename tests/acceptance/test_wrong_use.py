@@ -32,13 +32,14 @@ LEAVES = [(words, parser) for words, parser in PARSERS if not verbs_of(parser) o
 NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""
 
-READS_ARCHIVES = {("backup", "verify"), ("backup", "list")}
+READS_ARCHIVES = {("backup", "verify"), ("backup", "list"), ("backup", "extract")}
 """These need no daemon either."""
 
 ALSO_NEEDED = {
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],
     "freecloud db shards forget": ["--yes"],
+    "freecloud backup extract": ["--table", "orders", "-o", "-"],
     "freecloud backup schedule set": ["--every", "24h"],
 }
 """Flags that a command needs although its parser does not mark them as required."""

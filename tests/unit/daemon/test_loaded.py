@@ -11,8 +11,8 @@ FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entrie
 OF_NO_USE = {"difflib", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
 
 TO_KEEP_TABLES = {
-    *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context", "context.interrupts"),
-    *("errors", "limits", "pgwire", "pgwire.limits", "types"),
+    *("catalog", "catalog.definitions", "context", "context.settings", "context.function_context"),
+    *("context.interrupts", "errors", "limits", "pgwire", "pgwire.limits", "types"),
     *("catalog.referenced", "catalog.padded_references", "values", "values.letter_case"),
 }
 """Of `query`, beside its store and the channel to the sessions' process."""

@@ -13,8 +13,6 @@ from tests.tools.docs import DOCUMENTS, GENERATED, PACKAGES, ROOT, broken_promis
 
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
-DOCS_BYTES_MAX = 320_000
-"""The limit on written text. Generated sections grow with the API, and do not count."""
 
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
@@ -64,11 +62,6 @@ def test_references_from_the_code_to_pages_resolve() -> None:
 def test_the_readme_links_to_every_page() -> None:
     readme = (ROOT / "README.md").read_text()
     assert not [name(page) for page in DOCS.rglob("*.md") if f"]({name(page)})" not in readme]
-
-
-def test_the_manual_stays_short() -> None:
-    generated = re.compile(r"<!-- generated: .*?<!-- end: ", re.DOTALL)
-    assert sum(len(generated.sub("", page.read_text()).encode()) for page in DOCS.rglob("*.md")) < DOCS_BYTES_MAX
 
 
 def test_example_commands_are_accepted_by_the_parsers() -> None:

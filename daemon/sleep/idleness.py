@@ -17,7 +17,7 @@ class Usage:
 
     visits: int = 0  # requests and joins since the start
     has_visitor: bool = False
-    has_task: bool = False  # a worker, a build or a command of `apps exec`
+    has_task: bool = False  # a worker, a build, a starting replica or a command of `apps exec`
     is_relaying: bool = False
     orders: bytes = b""
     relays_missed: int = 0  # requests to relay to a member without a link

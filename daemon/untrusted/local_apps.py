@@ -38,7 +38,7 @@ from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target
 from scheduler.manifest.manifest import DATABASE
-from scheduler.planning.model import is_preparing
+from scheduler.planning.model import is_first_start
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 
@@ -100,10 +100,10 @@ class LocalApps:
         return self._held.version.digest
 
     def has_task(self) -> bool:
-        """Return whether something runs here that needs no visitors: a worker, a build or a command."""
+        """Return whether something runs here that needs no visitors: a worker, a command, a build or a start."""
         is_executing = self._exec is not None and self._exec.is_running
         has_worker = any(plan.worker for plan in self._held.plans.values())
-        return is_executing or has_worker or any(map(is_preparing, self.reports()))
+        return is_executing or has_worker or any(map(is_first_start, self.reports()))
 
     def uses_database(self, app: str) -> bool:
         plans = (plan for plan in self._held.plans.values() if plan.app == app)

@@ -191,6 +191,11 @@ def is_preparing(report: ReplicaReport) -> bool:
     return is_early and report.detail in PREPARING_STEPS
 
 
+def is_first_start(report: ReplicaReport) -> bool:
+    """Return whether the replica is being prepared, or has neither passed nor failed its first health check."""
+    return is_preparing(report) or (report.health is ReplicaHealth.STARTING and not report.restarts)
+
+
 class Condition(Enum):
     """How a replica is, for whoever wants to take it away; the better ones later."""
 

@@ -20,6 +20,9 @@ from tests.providers.render import PORT, RenderDouble
 
 pytestmark = pytest.mark.skipif(bool(missing()), reason=missing())
 
+SLOW_APP = "import time; time.sleep(5)" + APP
+"""An app that takes longer to start than its node takes to become idle."""
+
 
 class World:
     """The trusted node `first`, and the hosted node `box`."""
@@ -49,10 +52,10 @@ class World:
         self.box.deploy({**variables_in(printed), "PORT": str(PORT)}, PORT)
         wait_until("the node has connected", lambda: self.shown()["state"] == "alive")
 
-    def deploy(self, name: str, more: str = ON_HOSTED) -> str:
+    def deploy(self, name: str, more: str = ON_HOSTED, source: str = APP) -> str:
         folder = self.net.folder / f"source-{name}"
         folder.mkdir(exist_ok=True)
-        (folder / "app.py").write_text(APP)
+        (folder / "app.py").write_text(source)
         (folder / "app.yaml").write_text(f"name: {name}\ncommand: python3 app.py\npublic: true\n{more}")
         return ok(self.first, "deploy", "--manifest", str(folder / "app.yaml"))
 
@@ -93,7 +96,7 @@ def world_of(kind: str, idle_s: int = 2, wake_s: int = 180) -> Iterator[World]:
 def test_an_idle_node_gets_no_byte_and_one_visitor_wakes_it() -> None:
     with world_of("open") as world:
         world.add_by_hand()
-        world.deploy("web")
+        world.deploy("web", source=SLOW_APP)
         world.wait_asleep()
         first, box = world.first, world.box
         connections, placed = box.connections, first.client.get("/v1/apps/web")["placed"]

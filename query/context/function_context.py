@@ -113,6 +113,9 @@ class Surroundings(Protocol):
     def last_value(self, sequence: int) -> int | None:
         """The last one that anybody may have been given; None: nobody has asked."""
 
+    def private_sequence_state(self, sequence: int) -> tuple[int, bool] | None:
+        """Return `last_value` and `is_called` of a temporary or uncommitted sequence, and None for any other."""
+
     def size_bytes(self, relation: int) -> int | None:
         """What a table without its indexes, or an index, takes on the disk; 0 means all databases. None: no such."""
 

@@ -190,6 +190,17 @@ class Expressions:
                 return self._row(value)
         return self.composed(value)
 
+    def sequence_row(self, number: int) -> str:
+        """Return the query for a sequence's one row. The session's uncommitted state overrides the stored one."""
+        private = self.implementation("private_sequence_state")
+        assert isinstance(private, Scalar)
+        value, is_called = (
+            self.call("private_sequence_state", private, [Constant(types.INT8, number), Constant(types.INT8, field)])
+            for field in (0, 1)
+        )
+        columns = f"coalesce({value}, value) AS c1, 0 AS c2, coalesce({is_called}, is_called) AS c3"
+        return f"SELECT {columns} FROM (SELECT 1) LEFT JOIN sequences ON oid = {number}"
+
     def _row(self, value: RowOf) -> str:
         names = value.names or tuple(f"f{place}" for place in range(1, len(value.items) + 1))
         items = map(with_blanks, value.items)

@@ -366,9 +366,7 @@ class Emitter(RowsBeside):
                 self._named_outside = self._named_outside or source.common not in self._with
                 return f"w{source.common} AS r{source.source}"
             case SystemScan() if source.name.startswith(SEQUENCE):
-                columns = "value AS c1, 0 AS c2, is_called AS c3"
-                number = source.name.removeprefix(SEQUENCE)
-                return f"(SELECT {columns} FROM sequences WHERE oid = {number}) AS r{source.source}"
+                return f"({self.sequence_row(int(source.name.removeprefix(SEQUENCE)))}) AS r{source.source}"
             case SystemScan():
                 self.system.add(source.name)
                 return f"{sql_name(source.name)} AS r{source.source}"

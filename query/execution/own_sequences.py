@@ -20,6 +20,10 @@ class OwnSequences:
         self._last: dict[int, tuple[int, bool]] = {}  # the last value, and whether it was given out
         self._given_back: dict[int, deque[int]] = {}
 
+    def state_of(self, sequence: Sequence) -> tuple[int, bool]:
+        """Return the sequence's `last_value` and `is_called`."""
+        return self._last.get(sequence.oid, (sequence.start, False))
+
     def take(self, sequence: Sequence) -> Taken:
         """The next one.
 
@@ -29,7 +33,7 @@ class OwnSequences:
         back = self._given_back.setdefault(sequence.oid, deque())
         if back:
             return sequence.oid, back.popleft(), back
-        value, is_called = self._last.get(sequence.oid, (sequence.start, False))
+        value, is_called = self.state_of(sequence)
         step = sequence.increment
         first = value + step if is_called else value
         is_rising = step > 0

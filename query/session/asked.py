@@ -9,6 +9,7 @@ import trio
 from trio.lowlevel import in_trio_run
 
 from query.backend import Standing
+from query.catalog.definitions import Sequence
 from query.context.cursor import Cursor
 from query.context.function_context import Activity, LockRow
 from query.errors import SqlError
@@ -109,7 +110,19 @@ class Asked:
         return self._state.calls.set_value(SetSequence(sequence, value, is_called))
 
     def last_value(self, sequence: int) -> int | None:
-        return self._state.connection.last_value(sequence)
+        if (private := self.private_sequence_state(sequence)) is None:
+            return self._state.connection.last_value(sequence)
+        value, is_called = private
+        return value if is_called else None
+
+    def private_sequence_state(self, sequence: int) -> tuple[int, bool] | None:
+        transaction, temporary = self._state.transaction, self._state.tools.temporary
+        if transaction is None:
+            own = temporary.sequences if temporary.has(sequence, self.catalog) else None
+        else:
+            own = transaction.own_sequences(sequence)
+        definition = self.catalog.find(sequence)
+        return own.state_of(definition) if own is not None and isinstance(definition, Sequence) else None
 
     # --- rows, sizes, time ------------------------------------------------------------------------------------
 

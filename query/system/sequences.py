@@ -84,3 +84,10 @@ def last_value_of_all(moment: Moment, number: int) -> Value:
     """Where it stands for all sessions; NULL while nobody has called it."""
     sequence_of(moment, number, "Ur")
     return session_of(moment).last_value(number)
+
+
+@LIBRARY.scalar("private_sequence_state", momentary=True)
+def private_state(moment: Moment, number: int, field: int) -> Value:
+    """Return `last_value` (0) or `is_called` (1) if the store does not have the current one. SQL cannot call this."""
+    state = session_of(moment).private_sequence_state(number)
+    return None if state is None else int(state[field])

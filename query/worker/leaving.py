@@ -13,7 +13,7 @@ OF_THE_SESSION = frozenset(
         *("pg_currval_oid", "pg_lastval", "pg_setval_oid", "pg_setval3_oid"),
         *("pg_lock_row", "pg_setseed", "pg_set_config_by_name", "pg_pg_sleep", "pg_pg_sleep_for_interval_"),
         *("pg_pg_cancel_backend", "pg_pg_terminate_backend", "pg_current_of"),
-        *("pg_trgm_set_limit", "pg_pgcrypto_crypt"),
+        *("pg_trgm_set_limit", "pg_pgcrypto_crypt", "pg_private_sequence_state"),
         *("pg_pg_current_xact_id", "pg_pg_current_xact_id_if_assigned", "pg_xid_age"),
         *map(sql_name, ADVISORY),
     )

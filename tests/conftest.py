@@ -47,6 +47,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--full-size"):
         os.environ[FULL_SIZE] = "1"
+    # Debian leaves these off an ordinary user's PATH, and they hold servers such as nginx that need no root.
+    folders = [*os.environ["PATH"].split(os.pathsep), "/usr/sbin", "/sbin"]
+    os.environ["PATH"] = os.pathsep.join(dict.fromkeys(folders))
     # A shell has what it runs in the background ignore Ctrl-C, and so would every command that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

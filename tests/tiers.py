@@ -52,6 +52,7 @@ def requires_data() -> bool:
 
 def missing_data(reason: str) -> NoReturn:
     """Skip a test or module that lacks git history or outside test data. Fail if FREECLOUD_REQUIRE_DATA=1."""
+    __tracebackhide__ = True  # the list of skipped tests names the caller
     if requires_data():
         pytest.fail(f"{reason} (FREECLOUD_REQUIRE_DATA=1)", pytrace=False)
     pytest.skip(reason, allow_module_level=True)

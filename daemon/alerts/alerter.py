@@ -29,6 +29,7 @@ from consensus.ledger.ledger_alerts import (
 )
 from daemon.alerts.findings import DISK_FULL, NO_QUORUM, NODE_DOWN, Finding, Observation, Timers
 from daemon.export.sinks.base import Delivery
+from mesh.backoff import delay_s
 from mesh.dataclass import dataclass
 
 LOOK_S_MAX = 10.0
@@ -157,7 +158,7 @@ class Alerter:
         channel = self._channels[send.destination]
         channel.is_busy = False
         if result.retry:
-            backoff_s = min(RETRY_S_MAX, RETRY_S_MIN * 2 ** min(channel.failures, 16))
+            backoff_s = delay_s(RETRY_S_MIN, channel.failures, RETRY_S_MAX)
             channel.retry_at = now + max(backoff_s, min(result.retry_after_s, RETRY_AFTER_S_MAX))
             channel.failures += 1
         else:

@@ -6,6 +6,7 @@ from collections import OrderedDict
 from math import inf
 
 from daemon.export.sinks.base import Delivery
+from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 
 PATHS_MAX = 10_000
@@ -34,7 +35,7 @@ class PurgeQueue:
         self._sent: dict[str, _Entry] = {}
         self._sent_at = 0.0
         self._paused_until = -inf
-        self._pause_s = 0.0
+        self._backoff = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self.purged = self.retried = self.failed = self.dropped = 0
         self.errors = 0
         """The number of attempts that had an error."""
@@ -58,7 +59,8 @@ class PurgeQueue:
         return any(entry.first_s <= moment for entries in (self._sent, self._waiting) for entry in entries.values())
 
     def retry_now(self) -> None:
-        self._paused_until, self._pause_s = -inf, 0.0
+        self._paused_until = -inf
+        self._backoff.reset()
 
     def next_deadline(self) -> float:
         if self._sent or not self._waiting:
@@ -95,8 +97,9 @@ class PurgeQueue:
         if not delivery.retry:
             self.retry_now()
             return
-        self._pause_s = RETRY_FIRST_S if accepted else min(max(2 * self._pause_s, RETRY_FIRST_S), RETRY_MAX_S)
-        self._paused_until = now + max(self._pause_s, delivery.retry_after_s)
+        if accepted:
+            self._backoff.reset()
+        self._paused_until = now + max(self._backoff.failed(), delivery.retry_after_s)
         for path in [path for path, entry in self._waiting.items() if now - entry.last_s >= GIVE_UP_S]:
             del self._waiting[path]
             self.failed += 1

@@ -24,6 +24,7 @@ from daemon.discovery.interfaces import Interface, ip_of, joined, list_interface
 from gossip.events import HeardAt, RecordChanged
 from gossip.members import MemberState
 from gossip.service import Gossip
+from mesh.backoff import Backoff
 from mesh.errors import FailedError
 from mesh.names import MeshId, NodeId
 from mesh.peers.peers import Peers
@@ -89,16 +90,16 @@ class LanDiscovery:
 
     async def run(self) -> None:
         """Search whenever a member is missing."""
-        retry_s = RETRY_S_MIN
+        backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             await self._wait_until_missing()
             try:
                 await self._search()
-                retry_s = RETRY_S_MIN
+                backoff.reset()
             except (FailedError, OSError) as error:
+                retry_s = backoff.failed()
                 self._log(f"cannot search the LAN for missing nodes: {error}; retrying in {retry_s:.0f} s")
                 await trio.sleep(retry_s)
-                retry_s = min(2 * retry_s, RETRY_S_MAX)
 
     def _not_alive(self) -> list[NodeId]:
         views = self._gossip.view().values()

@@ -15,12 +15,14 @@ import resource
 import socket
 import sys
 from contextlib import suppress
+from itertools import count
 from typing import Any
 
 from zeroconf import ServiceStateChange
 from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
 
 from daemon.discovery.announcements import HASH_BYTES, NONCE_BYTES, SERVICE_TYPE
+from mesh.backoff import delay_s
 
 NAME = re.compile(rf"([0-9a-f]{{{2 * (NONCE_BYTES + HASH_BYTES)}}})\.{re.escape(SERVICE_TYPE)}")
 
@@ -63,10 +65,8 @@ async def serve(name: str, interface: str, host: str, port: int) -> None:
     browser = AsyncServiceBrowser(mdns.zeroconf, SERVICE_TYPE, handlers=[on_change])
     try:
         await (await mdns.async_register_service(own, cooperating_responders=True))  # a random name needs no probing
-        wait_s = REPEAT_S_MIN
-        while True:
-            await asyncio.sleep(wait_s)
-            wait_s = min(2 * wait_s, REPEAT_S_MAX)
+        for repeats in count():
+            await asyncio.sleep(delay_s(REPEAT_S_MIN, repeats, REPEAT_S_MAX))
             await (await mdns.async_update_service(own))
     finally:
         await browser.async_cancel()

@@ -15,6 +15,7 @@ import trio
 
 from daemon.export.wire import FLUSH_S, Message, to_line
 from daemon.keeper.process import environment_of
+from mesh.backoff import Backoff
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.export.child")
 
@@ -106,18 +107,17 @@ class ExportProcess:
 
     async def run(self) -> None:
         """Supervise until cancelled, and then give the process a few seconds to flush."""
-        pause_s = RESTART_FIRST_S
+        backoff = Backoff(RESTART_FIRST_S, RESTART_MAX_S, stable_s=RESTART_MAX_S)
         while True:
             while not self._is_needed():
                 await self._wait()
             started_at = trio.current_time()
-            if not await self._run_once() or trio.current_time() - started_at > RESTART_MAX_S:
-                pause_s = RESTART_FIRST_S
-            if self._cause:
-                with trio.move_on_after(pause_s):
+            if not await self._run_once():
+                backoff.reset()
+            else:
+                with trio.move_on_after(backoff.failed(trio.current_time() - started_at)):
                     while not self._unsent:  # an alert must not wait for the pause
                         await self._wait()
-                pause_s = min(2 * pause_s, RESTART_MAX_S)
 
     def _is_needed(self) -> bool:
         return bool(self._configuration["configure"] or self._attempts)

@@ -10,6 +10,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from daemon.export.accounts import Progress
 from daemon.export.sinks.base import Delivery
+from mesh.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -53,7 +54,7 @@ class SendQueue(Generic[T]):
         self._waiting: deque[_Entry[T]] = deque()
         self._in_flight: list[_Entry[T]] = []
         self.size_bytes = 0
-        self._backoff_s = BACKOFF_FIRST_S
+        self._backoff = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S)
         self._retry_at = -inf
         self._is_flushing = False
         self._progress = Progress()
@@ -105,7 +106,7 @@ class SendQueue(Generic[T]):
         if sent < len(batch):
             self._progress.error = delivery.error or "the destination did not accept the data"
         if sent:
-            self._backoff_s = BACKOFF_FIRST_S
+            self._backoff.reset()
             self._batch_items = min(self._batch_items_max, self._batch_items + 1 + self._batch_items // 8)
         if delivery.is_too_large:
             self._drop_oldest("too-large")
@@ -114,7 +115,8 @@ class SendQueue(Generic[T]):
 
     def retry_now(self) -> None:
         """End the current wait, because the destination is known to work again."""
-        self._retry_at, self._backoff_s = -inf, BACKOFF_FIRST_S
+        self._retry_at = -inf
+        self._backoff.reset()
 
     def flush(self) -> None:
         """Send everything without waiting. The next failure that needs a retry drops what is left."""
@@ -135,9 +137,9 @@ class SendQueue(Generic[T]):
             self._drop_oldest("process-ended")
         self._progress.retries += bool(self._waiting)
         asked_s = min(delivery.retry_after_s, RETRY_AFTER_MAX_S) if delivery.retry_after_s > 0 else 0.0
-        wait_s = PROBE_S if delivery.is_misconfigured else max(asked_s, self._rng.uniform(0, self._backoff_s))
+        backoff_s = self._backoff.failed()
+        wait_s = PROBE_S if delivery.is_misconfigured else max(asked_s, self._rng.uniform(0, backoff_s))
         self._retry_at = now + wait_s
-        self._backoff_s = min(2 * self._backoff_s, BACKOFF_MAX_S)
 
     def _drop_oldest(self, reason: str) -> None:
         self.size_bytes -= self._waiting.popleft().size

@@ -12,6 +12,7 @@ from daemon.keeper.notices import due_ms, restored_login
 from daemon.keeper.process import Child, Message, start_child
 from daemon.secrets.unlocked import UNLOCK_S
 from daemon.services import Services
+from mesh.backoff import Backoff
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
 from scheduler.providers import rotation_policy as policy
 from scheduler.providers.catalog import PROVIDERS
@@ -55,7 +56,7 @@ class _Attempts:
     def __init__(self, issued_ms: int) -> None:
         self.issued_ms = issued_ms
         self.not_before = 0.0
-        self.retry_s = RETRY_S_MIN
+        self.backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         self.revision = 0  # the last one seen of an unfinished rotation
         self.failure = ""
 
@@ -140,15 +141,14 @@ class _Rotations:
                     )
         except FreecloudError as error:
             if isinstance(error, RefusedError) and error.stable_code.startswith("provider."):
-                attempts.retry_s = RETRY_S_MAX
+                attempts.backoff.skip_to_max()
             if error.stable_code != "rotation.busy":
                 attempts.failure = f"automatic rotation of the {title} credential failed: {error}"
                 note("vault.rotation-failed", attempts.failure)
         finally:
             self._unlocked = None
             ended.set()
-        attempts.not_before = trio.current_time() + attempts.retry_s
-        attempts.retry_s = min(2 * attempts.retry_s, RETRY_S_MAX)
+        attempts.not_before = trio.current_time() + attempts.backoff.failed()
 
     async def _run_child(self, entry: VaultEntry) -> Message:
         job = {"job": "rotate", "provider": entry.name, "issued_ms": entry.issued_ms}
@@ -167,17 +167,15 @@ class _Watcher:
         self._troubles: dict[str, str] = {}  # by node name; "" stands for the child itself
 
     async def run(self) -> None:
-        pulse, restart_s = self._services.pulse, RESTART_S_MIN
+        pulse, backoff = self._services.pulse, Backoff(RESTART_S_MIN, RESTART_S_MAX, stable_s=RESTART_S_MAX)
         while True:
             while not self._sleepers():
                 await pulse.wait_after(pulse.count)
                 await trio.sleep(SETTLE_S)
             started = trio.current_time()
             if error := await self._watch():
-                restart_s = RESTART_S_MIN if trio.current_time() - started > RESTART_S_MAX else restart_s
                 self._report("", str(error))
-                await trio.sleep(restart_s)
-                restart_s = min(2 * restart_s, RESTART_S_MAX)
+                await trio.sleep(backoff.failed(trio.current_time() - started))
             else:
                 self._troubles.clear()
 

@@ -18,6 +18,7 @@ from daemon.client import Client, segment
 from daemon.providers.login_refresh import TokenSource, read_login
 from daemon.providers.vault import PATH, open_as_keeper
 from daemon.sleep import WAKE_LINE
+from mesh.backoff import delay_s
 from mesh.errors import FreecloudError, UnavailableError
 from scheduler.providers.adapter import LogLine, NodeHost, Service
 from scheduler.providers.catalog import open_adapter
@@ -54,7 +55,7 @@ class Watch:
         except FreecloudError as error:
             self.trouble = str(error)
             limit_s = OFFLINE_S_MAX if isinstance(error, UnavailableError) else BACKOFF_S_MAX
-            self._backoff_s = min(2 * self._backoff_s, limit_s)
+            self._backoff_s = delay_s(self._backoff_s, 1, limit_s)
         else:
             self.since_ms = max([self.since_ms, *(line.at_ms for line in lines)])
             self._has_polled, self.trouble, self._backoff_s = True, "", POLL_S

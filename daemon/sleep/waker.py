@@ -23,6 +23,7 @@ from consensus.ledger.ledger_sleep import (
 )
 from daemon.sleep.activity import Activity
 from daemon.untrusted.reports import Pace
+from mesh.backoff import delay_s
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
@@ -123,7 +124,7 @@ class Waker:
         if record.index != before.record.index or facts.is_current != before.is_current:
             self._phase_at = now
         if record.index != before.record.index and record.phase is Phase.FAILED:
-            self._retry_at = self._since(now) + _pause_s(DEMAND_RETRY_S, 2, record.failures, DEMAND_RETRY_S_MAX)
+            self._retry_at = self._since(now) + delay_s(DEMAND_RETRY_S, record.failures - 1, DEMAND_RETRY_S_MAX)
             if before.is_current:
                 self._dial_until = -inf
         if record.counted_ms != before.record.counted_ms:
@@ -140,7 +141,7 @@ class Waker:
         elif self._dial_until != -inf and self._is_due(now, self._dial_until):
             self._dial_until = -inf
             self._failures += 1
-            self._retry_at = now + _pause_s(DEMAND_RETRY_S, 2, self._failures, DEMAND_RETRY_S_MAX)
+            self._retry_at = now + delay_s(DEMAND_RETRY_S, self._failures - 1, DEMAND_RETRY_S_MAX)
         if self._dial_until == -inf or self._is_wanted_by_ledger():
             self._reason = ""
         if record.phase is Phase.ASLEEP and before.record.phase is not Phase.ASLEEP:
@@ -178,7 +179,7 @@ class Waker:
         if record.phase is Phase.ASLEEP:
             return StartWaking(node_id, "its apps have changed") if facts.has_new_orders else None
         if record.phase is Phase.FAILED:
-            is_due = self._is_due(now, self._since(now) + _pause_s(RETRY_S, 4, record.failures, RETRY_S_MAX))
+            is_due = self._is_due(now, self._since(now) + delay_s(RETRY_S, record.failures - 1, RETRY_S_MAX, factor=4))
             return StartWaking(node_id, "the last attempt failed") if is_due else None
         if facts.is_alive:
             return MarkAwake(node_id) if self._is_due(now, self._counted_at + COUNT_EVERY_S) else None
@@ -222,7 +223,3 @@ class RelayNeed:
 
 def _is_idle(facts: Facts) -> bool:
     return facts.is_linked and facts.activity is not None and facts.activity.is_idle
-
-
-def _pause_s(first_s: float, factor: float, failures: int, longest_s: float) -> float:
-    return min(longest_s, first_s * factor ** min(failures - 1, 16))

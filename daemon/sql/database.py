@@ -32,6 +32,7 @@ from daemon.shards.calls import ShardCalls
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
 from daemon.telemetry.headroom import spared_bytes, sql_memory_bytes
+from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, ProtocolError
 from mesh.loop.sleep import Sleep
@@ -174,7 +175,7 @@ class Database:
             await self._live_when_wanted()
 
     async def _live_when_wanted(self) -> None:
-        wait_s = FIRST_WAIT_S
+        backoff = Backoff(FIRST_WAIT_S, LAST_WAIT_S, stable_s=SOUND_S)
         while True:
             await self._wait_wanted()
             started_at = trio.current_time()
@@ -183,12 +184,10 @@ class Database:
                 self._met["sql_idle_s"] += 1
                 continue
             self._failures, self._trouble = self._failures + 1, why
-            if trio.current_time() - started_at > SOUND_S:
-                wait_s = FIRST_WAIT_S
+            wait_s = backoff.failed(trio.current_time() - started_at)
             self._note("database.died", f"the database process exited: {why}; restarting it in {wait_s:g} s")
             await trio.sleep(wait_s)
             self._trouble = ""
-            wait_s = min(2 * wait_s, LAST_WAIT_S)
 
     async def _wait_wanted(self) -> None:
         """Wait until a client connects, or another node requests a lock or a shard. The client is not accepted here."""

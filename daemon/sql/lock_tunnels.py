@@ -16,6 +16,7 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger import Ledger
+from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, FreecloudError, UnavailableError
 from mesh.names import NodeId, Role
@@ -152,7 +153,7 @@ class LockTunnels:
     async def _reach(self, leader: NodeId, say: Callable[[AboutLocks], None]) -> None:
         """Have a tunnel to the leader. While it gives none, as an older program does, the process keeps its own locks,
         and nobody waits for the next attempt."""
-        pause_s, has_failed = 0.0, False
+        pause_s, has_failed, backoff = 0.0, False, Backoff(FIRST_PAUSE_S, LAST_PAUSE_S)
         while True:
             with self._end() as end:
                 if not has_failed:
@@ -165,18 +166,20 @@ class LockTunnels:
                     if not has_failed:
                         logger.info("SQL locks temporarily apply only within this node: %s", error)
                         say(KeeperAt(0))
-                    pause_s, has_failed = min(2 * pause_s + FIRST_PAUSE_S, LAST_PAUSE_S), True
+                    pause_s, has_failed = backoff.failed(), True
                     continue
                 if has_failed:
                     say(KeeperAt(end.number))
-                pause_s, has_failed = FIRST_PAUSE_S, False
+                backoff.reset()
+                pause_s, has_failed = backoff.failed(), False
                 await self._carry(end, tunnel)
             if not end.is_known and trio.current_time() - end.first_said_at > HAND_OVER_S / 2:
                 logger.info(
                     "SQL locks temporarily apply only within this node: the leader's database process is not responding"
                 )
                 say(KeeperAt(0))
-                pause_s, has_failed = LAST_PAUSE_S, True
+                backoff.skip_to_max()
+                pause_s, has_failed = backoff.failed(), True
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         if self._ledger.leader != self._me:

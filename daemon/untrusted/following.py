@@ -10,6 +10,7 @@ import trio
 from daemon.telemetry.changes import Pulse
 from daemon.untrusted.order_sender import OrderSender
 from daemon.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Pace, Report, check_report
+from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, ProtocolError, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -90,21 +91,20 @@ class Follower:
         raise UnavailableError(f"this node gets no reports from {self.node_id}")
 
     async def _follow(self) -> None:
-        pause_s = RETRY_S_MIN
+        backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
             is_linked = self.node_id in self._peers.linked()
             for source in [self.node_id] if is_linked else self._forwarders():
                 heard_at = self.heard_at
                 await self._read(source)
                 if self.heard_at != heard_at:
-                    pause_s = RETRY_S_MIN
+                    backoff.reset()
                     break
             if self.source is not None:
                 self.source = None
                 self.liveness.lost(trio.current_time())
                 self._changed()
-            await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S_MAX)
+            await trio.sleep(backoff.failed())
 
     async def _read(self, source: NodeId) -> None:
         """Take reports from one source until it fails."""

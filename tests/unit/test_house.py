@@ -107,6 +107,7 @@ MACHINES = (
     "mesh/peers/path_finder.py",
     "mesh/peers/path_race.py",
     "mesh/security/invite.py",
+    "mesh/backoff.py",
     "mesh/machine.py",
     "mesh/link/mux.py",
     "mesh/names.py",

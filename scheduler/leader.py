@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import trio
 
+from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger import Ledger
 from gossip.view import MemberView
 from mesh.errors import FreecloudError
@@ -55,15 +56,14 @@ class SchedulerLeader:
         self._rebalance_after_s = rebalance_after_s
 
     async def run(self) -> None:
-        """Wait to lead; while leading, reconcile."""
-        reign = Reign(self._rebalance_after_s)
-        while True:
-            if not self._ledger.is_leader:
-                reign.end()
-                await self._wait(float("inf"))
-                continue
+        """Reconcile whenever this node leads, until cancelled."""
+        await while_leading(self._ledger, self._wait, self._lead)
+
+    async def _lead(self, term: Term) -> None:
+        planner = Reign(self._rebalance_after_s)
+        while term.is_current():
             now = trio.current_time()
-            plan = reign.plan(now, self._ledger.term, self._ledger.state, self._sights(), self._now_ms())
+            plan = planner.plan(now, term.number, self._ledger.state, self._sights(), self._now_ms())
             if await self._propose(plan):
                 await self._wait(now + min(plan.next_check_s, CHECK_S_MAX))
             else:

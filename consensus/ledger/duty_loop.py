@@ -8,6 +8,7 @@ import trio
 
 from consensus.layout.duty import MOVED_AFTER_S
 from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Plan, Seen
+from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger import MAJORITY_LOST, Ledger
 from consensus.ledger.ledger_entries import Entry, OpenEpoch
 from consensus.ledger.voters import VoterStep
@@ -58,16 +59,12 @@ class DutyLoop:
         self._note = note
 
     async def run(self) -> None:
-        """Wait to lead; while leading, plan and carry out at every change."""
-        duties: Duties | None = None
-        while True:
-            if not self._ledger.is_leader:
-                duties = None
-                await self._wait(float("inf"))
-                continue
-            duties = duties or Duties(
-                self._me, self._keys, moved_after_s=self._moved_after_s, began=trio.current_time()
-            )
+        """Perform the duties whenever this node leads, until cancelled."""
+        await while_leading(self._ledger, self._wait, self._lead)
+
+    async def _lead(self, term: Term) -> None:
+        duties = Duties(self._me, self._keys, moved_after_s=self._moved_after_s, began=trio.current_time())
+        while term.is_current():
             plan = duties.plan(trio.current_time(), self._wall_ms(), self._ledger.state, self._sights(), self._group())
             if await self._carry_out(plan):
                 await self._wait(plan.again_at)

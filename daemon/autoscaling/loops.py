@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import trio
 
+from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
 from daemon.autoscaling.messages import AUTOSCALING, ReadStatus, Receipt, Report, StatusReply, call_leader
 from daemon.autoscaling.service import autoscaled_apps, wait_for_apps
@@ -88,23 +89,21 @@ class Leader:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._ledger = services.ledger
-        self._term = 0
         self._autoscaler = Autoscaler()
 
     async def run(self) -> None:
+        await while_leading(self._ledger, self._services.pulse.reader(), self._lead)
+
+    async def _lead(self, term: Term) -> None:
         services = self._services
-        while True:
-            apps = autoscaled_apps(self._ledger.state)
-            if not apps or not self._ledger.is_leader:
-                self._autoscaler = Autoscaler()
-                await services.pulse.wait_after(services.pulse.count)
-                continue
-            if self._term != self._ledger.term:
-                self._term, self._autoscaler = self._ledger.term, Autoscaler()
+        self._autoscaler = Autoscaler()
+        while term.is_current() and (apps := autoscaled_apps(self._ledger.state)):
             now, state = trio.current_time(), self._ledger.state
             view = look(now, state, services.views.view())
             await self._propose(self._autoscaler.evaluate(view, state.autoscale.changes))
             await trio.sleep_until(now + _interval_s(apps))
+        self._autoscaler = Autoscaler()
+        await wait_for_apps(services)
 
     async def _propose(self, entries: list[Autoscale]) -> None:
         deadline = trio.current_time() + PROPOSE_S

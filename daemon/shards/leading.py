@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.leadership import Term
 from daemon.shards.cluster import Cluster
 from mesh.errors import FreecloudError
 from query.shards.messages import Poll, Report
@@ -36,9 +37,9 @@ async def propose_change(services: Services, entry: MapEntry, deadline: float) -
 
 
 class Leadership:
-    def __init__(self, services: Services, cluster: Cluster) -> None:
+    def __init__(self, services: Services, cluster: Cluster, term: Term) -> None:
         self._services, self._cluster, self._ledger = services, cluster, services.ledger
-        self._term = services.ledger.term
+        self._term = term
         self._coordinator = Coordinator(services.config.limits.files_repair_after_s)
         self._answered = trio.Event()
         self._refusal = ""
@@ -47,7 +48,7 @@ class Leadership:
         """Return when this term's leadership has ended."""
         coordinator = self._coordinator
         async with trio.open_nursery() as nursery:
-            while self._is_leading():
+            while self._term.is_current():
                 applied, pulse = self._ledger.state.applied, self._services.pulse.count
                 facts = await self._cluster.facts()
                 polls = coordinator.polls(trio.current_time(), facts)
@@ -61,12 +62,9 @@ class Leadership:
                         self._answered = trio.Event()
                         await self._answered.wait()
                 facts = await self._cluster.facts(with_marks=True)
-                if self._is_leading():
+                if self._term.is_current():
                     await self._carry_out(coordinator.decide(trio.current_time(), facts))
             nursery.cancel_scope.cancel()
-
-    def _is_leading(self) -> bool:
-        return self._ledger.is_leader and self._ledger.term == self._term
 
     async def _poll(self, holder: str, poll: Poll) -> None:
         outcome = await self._cluster.ask(holder, poll, Report)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
 import trio
 
+from consensus.ledger.leadership import Term, while_leading
 from mesh.errors import DamagedError
 
 if TYPE_CHECKING:
@@ -48,19 +50,19 @@ class Shards:
 
     async def run(self, services: Services) -> None:
         """Coordinate the shards whenever this node leads. A damaged store ends this task, and the node."""
-        ledger = services.ledger
         with suppress(DamagedError):
-            while True:
-                applied = ledger.state.applied
-                if not ledger.is_leader:
-                    await services.pulse.wait_after(services.pulse.count)
-                elif (cluster := await self.between_entries(services)) is None:
-                    await ledger.wait_index(applied + 1, deadline=inf)
-                    await trio.sleep(LOOK_S)
-                else:
-                    from daemon.shards.leading import Leadership
+            await while_leading(services.ledger, services.pulse.reader(), partial(self._lead, services))
 
-                    await Leadership(services, cluster).run()
+    async def _lead(self, services: Services, term: Term) -> None:
+        while term.is_current():
+            applied = services.ledger.state.applied
+            if (cluster := await self.between_entries(services)) is None:
+                await services.ledger.wait_index(applied + 1, deadline=inf)
+                await trio.sleep(LOOK_S)
+            else:
+                from daemon.shards.leading import Leadership
+
+                await Leadership(services, cluster, term).run()
 
     def warnings(self, services: Services) -> list[str]:
         return [] if (cluster := self.cluster(services)) is None else cluster.warnings()

@@ -8,16 +8,14 @@ What is heard is only a hint for the dialler: the TLS handshake decides who is t
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 import trio
 
-from daemon.child_env import child_env
+from daemon.base.children import Message, spawn
 from daemon.config.config import split_address
 from daemon.discovery.announcements import NONCE_BYTES, announced_name, announcer_of, split_report
 from daemon.discovery.interfaces import Interface, ip_of, joined, list_interfaces
@@ -125,27 +123,16 @@ class LanDiscovery:
         interfaces = lan_interfaces(self._listen, list_interfaces())
         if not interfaces:
             return
-        pipe = subprocess.PIPE
-        child = await trio.lowlevel.open_process(
-            PROGRAM, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/", env=child_env(os.environ), start_new_session=True
-        )
-        assert child.stdio is not None and child.stderr is not None
-        try:
+        async with spawn(PROGRAM, "the mDNS process", stderr=subprocess.PIPE) as child:
+            assert child.process.stderr is not None
             self._log(f"searching for missing nodes by mDNS on {', '.join(each.name for each in interfaces)}")
-            with suppress(trio.BrokenResourceError):  # the end of its output reports that
-                await child.stdio.send_all(self._request(interfaces))
-            if not await self._listen_to(child.stdio, interfaces):
+            await child.send(self._announcements(interfaces))
+            if not await self._listen_to(child.pipes, interfaces):
                 errors = b""
                 with trio.move_on_after(CHECK_S):
-                    errors = bytes(await child.stderr.receive_some(READ_BYTES))
+                    errors = bytes(await child.process.stderr.receive_some(READ_BYTES))
                 lines = errors.decode(errors="replace").strip().splitlines()
                 raise FailedError("the mDNS process ended", why=lines[-1][:LINE_BYTES_MAX] if lines else "")
-        finally:
-            child.kill()
-            with trio.CancelScope(shield=True):
-                await child.stdio.aclose()
-                await child.stderr.aclose()
-                await child.wait()
 
     async def _listen_to(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
         """Take the child's lines for as long as it is needed. Return False if it ends before that."""
@@ -160,14 +147,14 @@ class LanDiscovery:
                 return False
         return True
 
-    def _request(self, interfaces: Sequence[Interface]) -> bytes:
+    def _announcements(self, interfaces: Sequence[Interface]) -> list[Message]:
         port = split_address(self._listen)[1]
         announcements = []
         for interface in interfaces:
             ip = interface.address.ip
             name = announced_name(self._mesh_id, self._me, joined(ip, port), os.urandom(NONCE_BYTES))
             announcements.append({"name": name, "interface": interface.name, "host": str(ip), "port": port})
-        return json.dumps(announcements).encode() + b"\n"
+        return announcements
 
     def _take(self, line: bytes) -> None:
         name, address = split_report(line)

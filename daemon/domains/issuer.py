@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from subprocess import PIPE
 from typing import Any
 
 import trio
@@ -19,7 +15,7 @@ from consensus.ledger.ledger_domains import Order, SetChallenge, for_domains
 from consensus.ledger.ledger_entries import Entry, PutSecret
 from consensus.ledger.ledger_facts import LEDGER_LIMITS
 from daemon.api.clock import deadline_in
-from daemon.child_env import child_env
+from daemon.base.children import Child, spawn
 from daemon.domains.certificates import ACCOUNT_KEY, PREFIX, Certificates, StoredCertificate
 from daemon.domains.renewal import ATTEMPT_MS, Authority, Issued, failure
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -79,14 +75,14 @@ class Issuer:
             "seconds": POLLING_S,
         }
         with trio.move_on_after(CHILD_S):
-            async with _client() as process:
-                message = await _exchange(process, request)
+            async with spawn(PROGRAM, "the ACME client", stderr=None) as child:
+                message = await _exchange(child, request)
                 while "token" in message:
                     if len(message["answer"]) > CHALLENGE_CHARACTERS_MAX:
                         raise FailedError(f"the ACME challenge is longer than {CHALLENGE_CHARACTERS_MAX} characters")
                     challenge = SetChallenge(order.name, order.index, message["token"], message["answer"])
                     await self._propose(for_domains(challenge))
-                    message = await _exchange(process, {})
+                    message = await _exchange(child, {})
                 return message
         raise FailedError(f"the certificate authority did not finish the order within {CHILD_S:.0f} s")
 
@@ -104,34 +100,13 @@ class Issuer:
         await self._ledger.propose(entry, deadline=deadline_in(PROPOSE_S))
 
 
-@asynccontextmanager
-async def _client() -> AsyncIterator[trio.Process]:
-    try:
-        process = await trio.lowlevel.open_process(PROGRAM, stdin=PIPE, stdout=PIPE, cwd="/", env=child_env(os.environ))
-    except OSError as error:
-        raise FailedError("cannot start the ACME client", why=str(error)) from error
-    try:
-        yield process
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            assert process.stdio is not None
-            await process.stdio.aclose()
-            await process.wait()
-
-
-async def _exchange(process: trio.Process, request: dict[str, Any]) -> dict[str, Any]:
+async def _exchange(child: Child, request: dict[str, Any]) -> dict[str, Any]:
     """Send one line to the client and return its next line."""
-    assert process.stdio is not None
-    exited = FailedError("the ACME client exited unexpectedly", hint="see the leader's daemon log")
-    try:
-        await process.stdio.send_all(json.dumps(request).encode() + b"\n")
-    except trio.BrokenResourceError as error:
-        raise exited from error
+    await child.send(request)
     line = b""
     while not line.endswith(b"\n"):
-        if not (piece := await process.stdio.receive_some(MESSAGE_BYTES_MAX)):
-            raise exited
+        if not (piece := await child.pipes.receive_some(MESSAGE_BYTES_MAX)):
+            raise FailedError("the ACME client exited unexpectedly", hint="see the leader's daemon log")
         line += piece
         if len(line) > MESSAGE_BYTES_MAX:
             raise FailedError(f"the certificate chain is larger than {MESSAGE_BYTES_MAX >> 10} KiB")

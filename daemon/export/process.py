@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,9 +11,10 @@ from math import inf
 
 import trio
 
+from daemon.base.children import describe_exit, spawn
 from daemon.export.wire import FLUSH_S, Message, to_line
-from daemon.keeper.process import environment_of
 from mesh.backoff import Backoff
+from mesh.errors import FailedError
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.export.child")
 
@@ -129,24 +128,20 @@ class ExportProcess:
     async def _run_once(self) -> str:
         """Run one process to its end. Return the cause of a failure, or ""."""
         self._cause, self._configured, self._was_stopped = "", None, False
+        process = None
         try:
-            process, lifeline = await _start(self._program or PROGRAM)
-        except OSError as error:
-            self._cause = f"{self._name} cannot be started: {error.strerror}"
-            self._ended()
-            return self._cause
-        try:
-            async with trio.open_nursery() as nursery:
-                shield = trio.CancelScope(shield=True)
+            async with spawn(self._program or PROGRAM, self._name) as child, trio.open_nursery() as nursery:
+                process, shield = child.process, trio.CancelScope(shield=True)
                 nursery.start_soon(self._close_when_cancelled, shield)
                 with shield:
                     await self._converse(process, shield)
                 shield.shield = False
                 nursery.cancel_scope.cancel()
+        except FailedError as error:
+            self._cause = str(error)
         finally:
-            os.close(lifeline)
-            with trio.CancelScope(shield=True):
-                await self._reap(process)
+            if process and process.returncode is not None and not self._cause and not self._was_stopped:
+                self._cause = f"{self._name} {describe_exit(process.returncode)}"
             self._ended()
         return self._cause
 
@@ -218,15 +213,6 @@ class ExportProcess:
             self._cause = f"{self._name} did not respond for {STALLED_S:.0f} s"
             process.kill()
 
-    async def _reap(self, process: trio.Process) -> None:
-        assert process.stdio is not None
-        process.kill()
-        await process.stdio.aclose()
-        status = await process.wait()
-        if not self._cause and not self._was_stopped:
-            how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-            self._cause = f"{self._name} {how}"
-
     def _ended(self) -> None:
         """Give up on what the process had. Anything that came after a requested stop is for the next process."""
         if self._was_stopped and not self._cause and not self._is_closing:
@@ -235,26 +221,3 @@ class ExportProcess:
             waiting.send_nowait({"failure": self._cause or "the node is stopping"})
         self._attempts, self._unsent, self._outbox = {}, {}, bytearray()
         self._on_end(self._cause)
-
-
-async def _start(program: tuple[str, ...]) -> tuple[trio.Process, int]:
-    """Start the process. The kernel kills it when the returned descriptor is closed."""
-    lifeline, held = os.pipe()
-    try:
-        with trio.CancelScope(shield=True):
-            process = await trio.lowlevel.open_process(
-                (*program, str(lifeline)),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,  # a traceback may quote a token
-                cwd="/",
-                env=environment_of(os.environ),
-                pass_fds=(lifeline,),
-                start_new_session=True,
-            )
-    except OSError:
-        os.close(held)
-        raise
-    finally:
-        os.close(lifeline)
-    return process, held

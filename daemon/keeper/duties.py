@@ -8,8 +8,9 @@ import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
 from daemon.api.clock import wall_ms
+from daemon.base.children import Child, Message
 from daemon.keeper.notices import due_ms, restored_login
-from daemon.keeper.process import Child, Message, start_child
+from daemon.keeper.process import start_child
 from daemon.secrets.unlocked import UNLOCK_S
 from daemon.services import Services
 from mesh.backoff import Backoff

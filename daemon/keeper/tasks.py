@@ -9,8 +9,9 @@ import trio
 
 from daemon.api.clock import wall_ms, when
 from daemon.api.problems import problem
+from daemon.base.children import Message
 from daemon.documents.provider_tasks import ProviderTask, TaskRequest
-from daemon.keeper.process import Message, locked, start_child
+from daemon.keeper.process import locked, start_child
 from daemon.services import Services
 from mesh.errors import (
     ConflictError,

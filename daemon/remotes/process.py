@@ -10,7 +10,8 @@ from itertools import count
 
 import trio
 
-from daemon.keeper.process import Message, start_child
+from daemon.base.children import Message
+from daemon.keeper.process import start_child
 from daemon.remotes import frames
 from daemon.services import Services
 from mesh.errors import FailedError, FreecloudError

@@ -6,18 +6,15 @@ What the two say to each other stands in `daemon.sql.arrow_writer`.
 
 from __future__ import annotations
 
-import json
-import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from subprocess import PIPE
 
 import trio
 
-from daemon.child_env import child_env
+from daemon.base.children import Child, spawn
 from daemon.documents.database import QueryResult
 from daemon.sql.queries import Query, carry_out
 from mesh.errors import ExhaustedError, FailedError, UsageError
@@ -67,40 +64,24 @@ async def answer_in_arrow(socket: Path, query: Query, give: Callable[[bytes], Aw
 
 
 @asynccontextmanager
-async def _writer() -> AsyncIterator[trio.Process]:
+async def _writer() -> AsyncIterator[Child]:
     with trio.move_on_after(TURN_S) as waited:
         await _turns.acquire()
     if waited.cancelled_caught:
         raise ExhaustedError(f"too many Arrow queries in progress (the limit is {WRITERS_MAX})", hint="try again later")
     try:
-        try:
-            process = await trio.lowlevel.open_process(
-                PROGRAM, stdin=PIPE, stdout=PIPE, cwd="/", env=child_env(os.environ)
-            )
-        except OSError as error:
-            raise FailedError("cannot start the Arrow writer process", why=str(error)) from error
-        try:
-            yield process
-        finally:
-            process.kill()
-            with trio.CancelScope(shield=True):
-                assert process.stdio is not None, "both are pipes"
-                await process.stdio.aclose()
-                await process.wait()
+        async with spawn(PROGRAM, "the Arrow writer process", stderr=None) as child:
+            yield child
     finally:
         _turns.release()
 
 
-async def _ask(writer: trio.Process, part: object) -> tuple[bytes, bytes]:
+async def _ask(writer: Child, part: object) -> tuple[bytes, bytes]:
     """The sign of its reply, and the rest."""
-    assert writer.stdio is not None, "both are pipes"
-    gone, reply = FailedError("the Arrow writer process exited", hint="see this node's daemon.log"), bytearray()
-    try:
-        await writer.stdio.send_all(json.dumps(part).encode() + b"\n")
-    except trio.BrokenResourceError as error:
-        raise gone from error
+    await writer.send(part)
+    reply = bytearray()
     while len(reply) < 5 + int.from_bytes(reply[1:5]):
-        if not (piece := await writer.stdio.receive_some()):
-            raise gone
+        if not (piece := await writer.pipes.receive_some()):
+            raise FailedError("the Arrow writer process exited", hint="see this node's daemon.log")
         reply += piece
     return bytes(reply[:1]), bytes(reply[5:])

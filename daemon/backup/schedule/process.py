@@ -11,7 +11,7 @@ import trio
 
 from daemon.backup.schedule.records import Record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
-from daemon.keeper.process import Message, spawn
+from daemon.base.children import Message, spawn
 from daemon.services import Services
 from mesh.errors import DeadlineError, FailedError, FreecloudError
 
@@ -54,14 +54,14 @@ async def back_up(services: Services, record: Record) -> Message:
 async def _run(services: Services, request: Message, progress: Callable[[Message], None]) -> Message:
     paths = {"home": str(services.home.root.absolute()), "socket": str(services.home.socket.absolute())}
     try:
-        async with spawn(PROGRAM) as child:
+        async with spawn(PROGRAM, "the backup process") as child:
             try:
                 await child.send(request | paths)
                 result: Message = (await child.follow(progress))["result"]
             finally:
                 await child.terminate()
     except FreecloudError as error:
-        if error.stable_code != "keeper.crashed":
+        if error.stable_code != "keeper.crashed":  # the child shares the keeper's report of a bug
             raise
         raise FailedError("the backup process failed", why=error.why, hint=error.hint) from error
     return result

@@ -141,15 +141,18 @@ class Serving:
         """Run what belongs here, and bring requests to it."""
         await self._bundles.open_store()
         await nursery.start(self._runner.run)
-        await nursery.start(self._domains.run)
+        tasks = self._mesh.tasks
+        tasks.start("domains", self._domains.run)
+        await self._domains.started.wait()
         self._runs_apps = True
         await self._start_ingress(nursery)
         await nursery.start(self._routes.run)
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._remote_apps.run)
         nursery.start_soon(self._leader.run)
-        nursery.start_soon(self._autoscaling.run, self._api.services)
-        nursery.start_soon(watch_replicas, self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add)
+        tasks.start("autoscaling", partial(self._autoscaling.run, self._api.services))
+        views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
+        tasks.start("replica events", partial(watch_replicas, views, wait, note))
         nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
 
     async def _start_ingress(self, nursery: trio.Nursery) -> None:
@@ -183,15 +186,17 @@ class Serving:
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
         await nursery.start(self._filing.run)
-        nursery.start_soon(self._sleep.run)
+        services, tasks = self._api.services, self._mesh.tasks
+        tasks.start("sleep", self._sleep.run)
         nursery.start_soon(self._sponsoring.run)
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._vault_key.run)
-        await nursery.start(self._api.services.keeper.run, self._api.services)
-        await nursery.start(self._api.services.exports.run, self._api.services)
-        await nursery.start(self._api.services.cdn.run, self._api.services)
-        await nursery.start(self._api.services.remotes.run, self._api.services)
-        nursery.start_soon(follow_destinations, self._api)
+        tasks.start("keeper", partial(services.keeper.run, services))
+        tasks.start("export", partial(services.exports.run, services))
+        tasks.start("CDN", partial(services.cdn.run, services))
+        tasks.start("remotes", partial(services.remotes.run, services))
+        tasks.start("tracing", partial(follow_destinations, self._api))
+        await trio.lowlevel.checkpoint()
         listeners = self._mesh.listeners
         await nursery.start(self.api_tls.run)
         tls = self.api_tls.choose if self.api_tls.is_enabled else None
@@ -207,16 +212,16 @@ class Serving:
         unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
         self.parting.servers += [server, unix, await nursery.start(S3Service(self._api.services).run, listeners.s3)]
         nursery.start_soon(self._database.run)
-        nursery.start_soon(self._api.services.shards.run, self._api.services)
+        tasks.start("shards", partial(services.shards.run, services))
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         self._mesh.refusals.ask_limits(self._database.limits_hit)
         self._mesh.refusals.ask_reached(self._database.limits_reached)
         nursery.start_soon(Upkeep(self._mesh.store).run)
         nursery.start_soon(self._headroom.watch, self._mesh.ledger)
         nursery.start_soon(self._mesh.refusals.watch)
-        nursery.start_soon(self._metrics.run)
-        nursery.start_soon(self._api.services.alerts.run, self._api.services)
-        nursery.start_soon(self._api.services.backups.run, self._api.services)
+        tasks.start("metrics", self._metrics.run)
+        tasks.start("alerts", partial(services.alerts.run, services))
+        tasks.start("backups", partial(services.backups.run, services))
 
     # --- apps -----------------------------------------------------------------------------------------------
 
@@ -437,6 +442,7 @@ class Serving:
             events=mesh.events,
             refusals=mesh.refusals,
             pulse=mesh.pulse,
+            tasks=mesh.tasks,
             sandbox=self._confinement.probed.rung,
             sandbox_report=self._confinement.report,
             not_named=mesh.not_named,

@@ -9,6 +9,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
+from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.views import MemberViews
 from daemon.config.config import Config
 from daemon.config.home import Home
@@ -53,6 +54,7 @@ class MeshSide:
     events: EventLog
     refusals: Refusals
     pulse: Pulse
+    tasks: BackgroundTasks
     rng: random.Random
     not_named: Callable[[], str]
     stop: Callable[[], None]

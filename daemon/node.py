@@ -10,6 +10,7 @@ import gc
 import importlib
 import os
 import random
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -27,6 +28,7 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.timing import TIMINGS
 from daemon.api.clock import wall_ms
+from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.eviction import Hearsay
 from daemon.cluster.fencing import NotTrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
@@ -94,6 +96,7 @@ class Node:
         self._story = [story] if story else []
         self._renamed = ""
         self._pulse = Pulse()
+        self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
         self._leaving = Leaving.FOR_GOOD
         self._failure: FreecloudError | None = None
@@ -108,6 +111,7 @@ class Node:
         webrtc = make_webrtc(self.identity.node_id, self._config.network, self._peers, self._server, self._ledger)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_signals)
+            await nursery.start(self._tasks.run)
             await nursery.start(webrtc.run)
             nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
@@ -350,7 +354,9 @@ class Node:
 
     def _follow_addresses(self, nursery: trio.Nursery) -> None:
         listen, known = self._listeners.addresses["mesh"], self._belongs.members if self._belongs else ()
-        nursery.start_soon(self._in_step.search_lan, self._config, self._mesh_id, listen, known)
+        self._tasks.start(
+            "LAN discovery", partial(self._in_step.search_lan, self._config, self._mesh_id, listen, known)
+        )
         nursery.start_soon(watch_addresses, self._config, self._home, self._stop_with)
 
     def _reach_out(self) -> None:
@@ -396,6 +402,7 @@ class Node:
             events=self._events,
             refusals=self._refusals,
             pulse=self._pulse,
+            tasks=self._tasks,
             rng=self._rng,
             not_named=self._registration.notice,
             stop=self._end,

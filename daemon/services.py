@@ -12,6 +12,7 @@ from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from daemon.alerts.service import AlertService
 from daemon.backup.schedule.service import BackupScheduler
+from daemon.base.tasks import BackgroundTasks
 from daemon.cdn.service import Cdn
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
@@ -119,6 +120,7 @@ class Services:
     events: EventLog
     refusals: Refusals
     pulse: Pulse
+    tasks: BackgroundTasks
     sandbox: str
     sandbox_report: SandboxReport
     not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it

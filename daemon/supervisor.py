@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from consensus.groups.directory import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.api.clock import wall_ms
+from daemon.base.tasks import leaves
 from daemon.cluster.fencing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
 from daemon.cluster.joining import check_home, with_matching_passphrase
 from daemon.cluster.membership import guest_in, others_in
@@ -153,23 +153,15 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
                 "it was removed or unmounted while the daemon was running",
             )
             raise FailedError(what, why=why, hint="restore or mount it, then start the node again") from group
-        leaves = list(_leaves(group))
-        for leaf in leaves:
+        errors = list(leaves(group))
+        for leaf in errors:
             if isinstance(leaf, StartOver):
                 raise leaf from group
             if isinstance(leaf, FencedError) and leaf.stable_code == "fenced.diverged":
                 raise StartOver(f"{leaf.what} ({leaf.why})", is_given_up=True) from group
-        for leaf in leaves:
+        for leaf in errors:
             if isinstance(leaf, FreecloudError) or is_disk_failure(leaf):
                 raise leaf from group
         raise
     finally:
         listeners.close()
-
-
-def _leaves(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
-    for error in group.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            yield from _leaves(error)
-        else:
-            yield error

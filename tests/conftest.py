@@ -22,7 +22,7 @@ from xdist.scheduler import LoadScopeScheduling
 from mesh.loop import clock
 from tests import virtual_clock
 from tests.e2e.apart import can_be_apart, move_apart
-from tests.e2e.cluster import TIMING
+from tests.e2e.cluster import TASK_FAILURES, TIMING
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
 from tests.tiers import FULL_SIZE, assign_tier
@@ -92,6 +92,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     os.environ[TIMING] = "default" if item.get_closest_marker("default_timing") else "patient"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown() -> Generator[None, None, None]:
+    """Fail a test if one of its nodes had to restart a background task."""
+    yield
+    failures, TASK_FAILURES[:] = "\n".join(TASK_FAILURES), []
+    if failures:
+        pytest.fail(failures, pytrace=False)
 
 
 @pytest.fixture(scope="module", autouse=True)

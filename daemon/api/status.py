@@ -237,6 +237,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
             found.append("this node cannot reach any other voter")
     elif quorum.by_hearsay:
         found.append("this node has no direct connection to the leader and reaches it through other nodes")
+    found.extend(services.tasks.warnings())
     found.extend(_node_warnings(services))
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(sleep_warnings(state, services.sleep))

@@ -79,6 +79,12 @@ class PurgeQueue:
         self._sent_at = now
         return list(self._sent)
 
+    def requeue_batch(self) -> None:
+        """Take back a batch that will never be settled, because the task that took it has failed."""
+        sent, self._sent = self._sent, {}
+        for path, entry in sent.items():
+            self._put(path, entry.first_s, entry.last_s)
+
     def settle(self, delivery: Delivery, now: float) -> None:
         """Record the result of the batch."""
         sent, self._sent = self._sent, {}

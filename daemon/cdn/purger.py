@@ -6,6 +6,7 @@ import json
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
+from functools import partial
 from math import inf
 
 import trio
@@ -69,6 +70,10 @@ class Lane:
         self.listed_at = -inf  # when that last ended
         self._changed = trio.Event()
 
+    def end_listing(self) -> None:
+        self.listing, self.listed_at = None, trio.current_time()
+        self.notify()
+
     def notify(self) -> None:
         self._changed.set()
         self._changed = trio.Event()
@@ -79,13 +84,12 @@ class Lane:
 
 
 class Purger:
-    def __init__(self, services: Services, directory: Directory, nursery: trio.Nursery) -> None:
+    def __init__(self, services: Services, directory: Directory) -> None:
         self._services = services
         self._directory = directory
-        self._nursery = nursery
         self._lanes: dict[tuple[str, str], Lane] = {}  # by bucket id and URL
         self._process = ExportProcess(lambda _: None, lambda _: None, program=PROGRAM, name="the purge process")
-        nursery.start_soon(self._process.run)
+        services.tasks.start("CDN purge process", self._process.run)
 
     def note_change(self, bucket: str, change: entries.Change) -> None:
         """Queue the purges for a change that was, or may have been, committed."""
@@ -106,8 +110,7 @@ class Purger:
                 continue
             if lane.listing is not None:
                 lane.listing.cancel()
-            lane.listing = trio.CancelScope()
-            self._nursery.start_soon(self._queue_bucket, lane, lane.listing)
+            lane.listing = self._services.tasks.start("CDN bucket purge", partial(self._queue_bucket, lane))
 
     def lanes(self, settings: Settings) -> list[Lane]:
         found = []
@@ -150,7 +153,7 @@ class Purger:
             lane.queue.add(path, now)
         if not lane.is_running:
             lane.is_running = True
-            self._nursery.start_soon(self._drain, lane)
+            self._services.tasks.start("CDN purge", partial(self._drain, lane))
 
     def _is_wanted(self, lane: Lane) -> bool:
         """Pick up a new token. A removed bucket's last purges are still sent, but none after the CDN was removed."""
@@ -168,9 +171,11 @@ class Purger:
                 del self._lanes[place]
                 if lane.listing is not None:
                     lane.listing.cancel()
+                    lane.end_listing()
 
     async def _drain(self, lane: Lane) -> None:
         queue = lane.queue
+        queue.requeue_batch()
         while queue.pending and self._is_wanted(lane):
             if not (paths := queue.take(trio.current_time())):
                 await lane.wait(queue.next_deadline())
@@ -189,27 +194,25 @@ class Purger:
             lane.error_ms = wall_ms()
         lane.notify()
 
-    async def _queue_bucket(self, lane: Lane, scope: trio.CancelScope) -> None:
+    async def _queue_bucket(self, lane: Lane) -> None:
         """Queue every key, leaving half of the queue to objects that change meanwhile."""
         files, after = self._services.files, None
-        with scope:
-            try:
-                await files.refresh(lane.bucket, or_old=True)
-                while after != "":
-                    while lane.queue.pending > PATHS_MAX // 2:
-                        await lane.wait()
-                    page = files.page(lane.bucket, prefix="", delimiter="", after=after or "", limit=PAGE)
-                    self._add(lane, [path for each in page.objects for path in paths_of(each.key, is_website=True)])
-                    after = page.after
-                    await trio.lowlevel.checkpoint()
-            except MissingError:
-                pass  # only an empty bucket can be removed, and each removal of an object was purged
-            except FreecloudError as error:
-                lane.queue.fail(f"cannot list the bucket to purge it: {without_names(error)}")
-                lane.error_ms = wall_ms()
-        if lane.listing is scope:
-            lane.listing, lane.listed_at = None, trio.current_time()
-        lane.notify()
+        try:
+            await files.refresh(lane.bucket, or_old=True)
+            while after != "":
+                while lane.queue.pending > PATHS_MAX // 2:
+                    await lane.wait()
+                page = files.page(lane.bucket, prefix="", delimiter="", after=after or "", limit=PAGE)
+                self._add(lane, [path for each in page.objects for path in paths_of(each.key, is_website=True)])
+                after = page.after
+                await trio.lowlevel.checkpoint()
+        except MissingError:
+            pass  # only an empty bucket can be removed, and each removal of an object was purged
+        except FreecloudError as error:
+            lane.queue.fail(f"cannot list the bucket to purge it: {without_names(error)}")
+            lane.error_ms = wall_ms()
+        await trio.lowlevel.checkpoint_if_cancelled()  # a newer listing may have replaced this one
+        lane.end_listing()
 
 
 def _counts(lane: Lane, node: str) -> PurgeCounts:

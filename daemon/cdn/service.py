@@ -42,15 +42,13 @@ class Cdn:
         self._started = trio.Event()
         server.register(COUNTS, self._counts)
 
-    async def run(self, services: Services, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(self, services: Services) -> None:
         self._services = services
-        async with trio.open_nursery() as self._nursery:
-            self._started.set()
-            task_status.started()
-            while not any(name.startswith(PREFIX) for name in services.ledger.state.secrets):
-                await services.pulse.wait_after(services.pulse.count)
-            self.purger()
-            await self.directory().run()
+        self._started.set()
+        while not any(name.startswith(PREFIX) for name in services.ledger.state.secrets):
+            await services.pulse.wait_after(services.pulse.count)
+        self.purger()
+        await self.directory().run()
 
     def directory(self) -> Directory:
         if self._directory is None:
@@ -63,7 +61,7 @@ class Cdn:
         if self._purger is None:
             from daemon.cdn.purger import Purger
 
-            self._purger = Purger(self._services, self.directory(), self._nursery)
+            self._purger = Purger(self._services, self.directory())
             self._services.files.indexes.on_change = self._purger.note_change
         return self._purger
 

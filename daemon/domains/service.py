@@ -81,13 +81,16 @@ class Domains:
         self._is_ordering = False
         self._woken = trio.Event()
         self.certificates = Certificates(ledger, sealed)
+        self.certificates.served = () if is_gateway else None
+        self.started = trio.Event()
+        """Set after the first attempt to give the ingress its names."""
 
-    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Follow the ledger until cancelled. The task has started once the ingress has its names."""
+    async def run(self) -> None:
+        """Follow the ledger until cancelled."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
+            self.started.set()  # the waiting task runs only after the next line
             facts = self._refresh()
             nursery.start_soon(self._maintain, nursery)
-            task_status.started()
             async for _ in changes:
                 before, facts = facts, self._refresh()
                 for key, event in facts.items():

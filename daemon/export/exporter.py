@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -32,9 +33,8 @@ PRODUCERS = {"metrics": sample_metrics, "logs": forward_events}
 
 
 class Exporter:
-    def __init__(self, services: Services, nursery: trio.Nursery) -> None:
+    def __init__(self, services: Services) -> None:
         self._services = services
-        self._nursery = nursery
         self.store = DestinationStore(services.ledger, services.keys)
         self.destinations: Destinations = {}
         self.accounts: dict[tuple[str, str], Account] = {}
@@ -46,8 +46,8 @@ class Exporter:
         self._process = ExportProcess(self._on_progress, self._on_end)
         self._configure()
         self.refresh()
-        nursery.start_soon(self._process.run)
-        nursery.start_soon(self._follow)
+        services.tasks.start("export process", self._process.run)
+        services.tasks.start("export destinations", self._follow)
 
     @property
     def node_name(self) -> str:
@@ -141,6 +141,7 @@ class Exporter:
         return found
 
     async def _follow(self) -> None:
+        self._configure()  # a previous run may have failed halfway through it
         while True:
             self.refresh()
             await self._services.pulse.wait_after(self._services.pulse.count)
@@ -175,12 +176,8 @@ class Exporter:
         for task in self._producers.keys() - wanted.keys():
             self._producers.pop(task).cancel()
         for task in wanted.keys() - self._producers.keys():
-            self._producers[task] = trio.CancelScope()
-            self._nursery.start_soon(self._produce, wanted[task], task[1], self._producers[task])
-
-    async def _produce(self, destination: Destination, signal: str, scope: trio.CancelScope) -> None:
-        with scope:
-            await PRODUCERS[signal](self._services, self, destination)
+            produce = partial(PRODUCERS[task[1]], self._services, self, wanted[task])
+            self._producers[task] = self._services.tasks.start(f"export of {task[1]}", produce)
 
     def _count(self, key: str, signal: str, progress: Progress) -> None:
         if (account := self.accounts.get((key, signal))) is not None:  # else it was removed meanwhile

@@ -106,6 +106,7 @@ class ExportProcess:
 
     async def run(self) -> None:
         """Supervise until cancelled, and then give the process a few seconds to flush."""
+        self._is_closing = False
         backoff = Backoff(RESTART_FIRST_S, RESTART_MAX_S, stable_s=RESTART_MAX_S)
         while True:
             while not self._is_needed():

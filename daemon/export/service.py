@@ -56,21 +56,18 @@ class Exports:
         self._started = trio.Event()
         server.register(REPORT, self._report)
 
-    async def run(self, services: Services, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(self, services: Services) -> None:
         self._services = services
-        async with trio.open_nursery() as self._nursery:
-            self._started.set()
-            task_status.started()
-            while not _has_destinations(services):
-                await services.pulse.wait_after(services.pulse.count)
-            self.exporter()
-            await trio.sleep_forever()
+        self._started.set()
+        while not _has_destinations(services):
+            await services.pulse.wait_after(services.pulse.count)
+        self.exporter()
 
     def exporter(self) -> Exporter:
         if self.loaded is None:
             from daemon.export.exporter import Exporter
 
-            self.loaded = Exporter(self._services, self._nursery)
+            self.loaded = Exporter(self._services)
         return self.loaded
 
     def wants(self, signal: str) -> bool:

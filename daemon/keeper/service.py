@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 if TYPE_CHECKING:
     from daemon.keeper.duties import Duties
     from daemon.keeper.tasks import Tasks
@@ -14,26 +12,22 @@ if TYPE_CHECKING:
 
 class Keeper:
     def __init__(self) -> None:
-        self._nursery: trio.Nursery | None = None
         self._duties: Duties | None = None
         self._tasks: Tasks | None = None
 
-    async def run(self, services: Services, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        async with trio.open_nursery() as self._nursery:
-            task_status.started()
-            while not _can_read_an_entry(services):
-                await services.pulse.wait_after(services.pulse.count)
-            from daemon.keeper.duties import Duties
+    async def run(self, services: Services) -> None:
+        while not _can_read_an_entry(services):
+            await services.pulse.wait_after(services.pulse.count)
+        from daemon.keeper.duties import Duties
 
-            self._duties = Duties(services)
-            await self._duties.run()
+        self._duties = Duties(services)
+        await self._duties.run()
 
     def tasks(self, services: Services) -> Tasks:
         if self._tasks is None:
             from daemon.keeper.tasks import Tasks
 
-            assert self._nursery is not None, "the keeper starts before the API"
-            self._tasks = Tasks(services, self._nursery)
+            self._tasks = Tasks(services)
         return self._tasks
 
     def has_running_task(self) -> bool:

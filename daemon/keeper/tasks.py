@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import os
+from functools import partial
 
 import trio
 
@@ -94,9 +95,8 @@ class _Task:
 class Tasks:
     """The running and the latest tasks of this node."""
 
-    def __init__(self, services: Services, nursery: trio.Nursery) -> None:
+    def __init__(self, services: Services) -> None:
         self._services = services
-        self._nursery = nursery
         self._tasks: dict[str, _Task] = {}  # oldest first
 
     def documents(self) -> list[ProviderTask]:
@@ -121,7 +121,7 @@ class Tasks:
         if len(self._tasks) >= KEPT_MAX:
             del self._tasks[next(key for key, each in self._tasks.items() if each.ended.is_set())]
         self._tasks[task.document["id"]] = task
-        self._nursery.start_soon(self._run, task, caller)
+        self._services.tasks.start("provider task", partial(self._run, task, caller), restarts=False)
         self._services.pulse.beat()
         return task.document
 
@@ -168,6 +168,9 @@ class Tasks:
                 document["state"], document["result"] = "done", last["result"]
                 services.events.add("provider.task-done", f"{started}: {_one_line(last['result']['summary'])}")
         finally:
+            if document["state"] == "running":
+                failure = FailedError("the task ended unexpectedly", hint="see `freecloud status`")
+                document["state"], document["problem"] = "failed", problem(failure)
             document["ended_at"] = when(wall_ms())
             task.ended.set()
             services.pulse.beat()

@@ -54,7 +54,8 @@ class _Kept:
             note=lambda kind, text: services.events.add(kind, f"remote {record.name}: {text}"),
             rng=random.SystemRandom(),
         )
-        self.scope, self.ended = trio.CancelScope(), trio.Event()
+        self.ended = trio.Event()
+        self.scope = services.tasks.start("remote copies", self._run)
         self._running: list[NodeId] = []
         self._activated, self._working = trio.Event(), trio.CancelScope()
 
@@ -68,25 +69,25 @@ class _Kept:
             self._working.cancel()
             self._activated, self._working = trio.Event(), trio.CancelScope()
 
-    async def run(self) -> None:
+    async def _run(self) -> None:
+        if self.ended.is_set():  # this is a restart
+            self.ended, self._working = trio.Event(), trio.CancelScope()
         try:
-            with self.scope:
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._process.run)
-                    while True:
-                        working = self._working
-                        await self._activated.wait()
-                        with working:
-                            await self.copies.run()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._process.run)
+                while True:
+                    working = self._working
+                    await self._activated.wait()
+                    with working:
+                        await self.copies.run()
         finally:
             self.ended.set()
 
 
 class Manager:
-    def __init__(self, services: Services, copies: Copies, nursery: trio.Nursery) -> None:
+    def __init__(self, services: Services, copies: Copies) -> None:
         self._services = services
         self._copies = copies
-        self._nursery = nursery
         self._me = services.identity.node_id
         self._records: Records = {}
         self._read_from: object = None
@@ -95,8 +96,8 @@ class Manager:
         self._ending: list[_Kept] = []
         self._reports: dict[str, tuple[object, RemoteProgress]] = {}  # with the keeper and revision that each is of
         self.refresh()
-        nursery.start_soon(self._follow)
-        nursery.start_soon(self._poll)
+        services.tasks.start("remote settings", self._follow)
+        services.tasks.start("remote reports", self._poll)
 
     def refresh(self) -> None:
         """Start and stop this node's work, to match the cluster state and the running keepers."""
@@ -117,7 +118,6 @@ class Manager:
         for name, record in wanted.items():
             if name not in self._kept:
                 self._kept[name] = _Kept(self._services, self._copies, record, state.vault.entries[record.entry])
-                self._nursery.start_soon(self._kept[name].run)
             self._kept[name].copies.plan.set_cap(record.cap_bytes)
             self._kept[name].set_keepers(self._running(record.entry), self._me)
 

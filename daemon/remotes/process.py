@@ -80,6 +80,7 @@ class RemoteProcess:
 
     async def run(self) -> None:
         """Start a child whenever there is a request, until cancelled."""
+        self._is_closed = False
         try:
             while True:
                 await self._wait_for_request()

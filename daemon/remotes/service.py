@@ -55,15 +55,12 @@ class RemoteService:
         server.register(REPORT, self._report)
         server.register(FETCH, self._fetch)
 
-    async def run(self, services: Services, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(self, services: Services) -> None:
         self._services = services
-        async with trio.open_nursery() as self._nursery:
-            self._started.set()
-            task_status.started()
-            while not self.is_used():
-                await services.pulse.wait_after(services.pulse.count)
-            self.manager()
-            await trio.sleep_forever()
+        self._started.set()
+        while not self.is_used():
+            await services.pulse.wait_after(services.pulse.count)
+        self.manager()
 
     def is_used(self) -> bool:
         record = self._services.ledger.state.secrets.get(RECORD)
@@ -73,7 +70,7 @@ class RemoteService:
         if self._manager is None:
             from daemon.remotes.manager import Manager
 
-            self._manager = Manager(self._services, self._copies, self._nursery)
+            self._manager = Manager(self._services, self._copies)
         return self._manager
 
     def warnings(self) -> list[str]:

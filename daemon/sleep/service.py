@@ -125,6 +125,10 @@ class SleepService:
     async def run(self) -> None:
         """Follow the ledger, gossip and the links until cancelled."""
         wait = self._pulse.reader()
+        self._is_watching = self._is_catching_up = False  # the subtasks of a previous run have ended
+        for sleeper in self._sleepers.values():
+            sleeper.is_proposing = False
+            self._forget_link(sleeper)
         async with trio.open_nursery() as nursery:
             while True:
                 await wait(self._step(nursery))

@@ -42,6 +42,9 @@ GROUPS_LEVEL = 9
 
 COMMAND = (sys.executable, "-m", "cli.main")
 
+TASK_FAILURES: list[str] = []
+"""Tracebacks from the logs of destroyed nodes. A node survives a failed task, so tests/conftest.py checks this list."""
+
 
 @dataclass(frozen=True, slots=True)
 class Done:
@@ -165,6 +168,10 @@ class Daemon:
             kill_tree(DemoNode(self.name, self.home), pid)
             wait_until("the daemon is gone", lambda: self.pid is None)  # it may be in the middle of a slow write
         remove_groups(known)
+        with suppress(OSError):  # the test may have removed the log
+            log = Home(self.home).daemon_log.read_text(errors="replace")
+            if (found := log.find("Traceback of the background task")) >= 0:
+                TASK_FAILURES.append(f"{self.name}: {log[found : found + 4000]}")
 
     def get(self, app: str, path: str = "/", *, timeout: float = 10.0) -> tuple[int, dict[str, str], bytes]:
         """One request through this node's ingress, retrying nothing."""

@@ -1,0 +1,66 @@
+"""The supervision of optional background tasks."""
+
+from contextlib import asynccontextmanager
+from itertools import pairwise
+
+import pytest
+import trio
+
+from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks, leaves
+from mesh.errors import DamagedError, FencedError
+
+pytestmark = pytest.mark.autojump
+
+
+@asynccontextmanager
+async def running(events):
+    tasks = BackgroundTasks(lambda kind, text: events.append((kind, text)))
+    async with trio.open_nursery() as nursery:
+        await nursery.start(tasks.run)
+        yield tasks
+        nursery.cancel_scope.cancel()
+
+
+async def fail(error):
+    async with trio.open_nursery():
+        raise error
+
+
+async def test_a_failing_task_is_reported_and_restarted_with_backoff(caplog):
+    events, starts, recovered, secret = [], [], trio.Event(), "hunter2"
+
+    async def work():
+        starts.append(trio.current_time())
+        if len(starts) <= 11:
+            await fail(KeyError(secret))
+        recovered.set()
+
+    async with running(events) as tasks:
+        tasks.start("metrics", work)
+        await recovered.wait()
+        [warning] = tasks.warnings()
+        await trio.sleep(STABLE_S)
+        assert tasks.warnings() == []
+    assert [after - before for before, after in pairwise(starts)] == [*(2**n for n in range(9)), *[RESTART_MAX_S] * 2]
+    assert "'metrics' failed with KeyError at test_background_tasks.py:" in warning
+    assert [kind for kind, _ in events] == ["task.failed"] * 11
+    assert "raise error" in caplog.text
+    assert secret not in f"{caplog.text} {events} {warning}"
+
+
+async def test_work_that_must_not_repeat_and_cancelled_work_are_not_restarted():
+    events = []
+    async with running(events) as tasks:
+        tasks.start("once", lambda: fail(ValueError()), restarts=False)
+        tasks.start("cancelled", lambda: fail(ValueError())).cancel()
+        await trio.sleep(60)
+        assert len(tasks.warnings()) == len(events) == 2
+
+
+@pytest.mark.parametrize("error", [FencedError("removed"), DamagedError("corrupt")])
+async def test_fencing_and_damage_stop_the_node(error):
+    with pytest.raises(ExceptionGroup) as raised:
+        async with running([]) as tasks:
+            tasks.start("metrics", lambda: fail(ExceptionGroup("both", [ValueError(), error])))
+            await trio.sleep(60)
+    assert list(leaves(raised.value)) == [error]

@@ -17,7 +17,7 @@ import webbrowser
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from daemon.child_env import CREDENTIALS
+from daemon.base.child_env import CREDENTIALS
 
 WAIT_S = 30.0
 POLL_S = 0.1

@@ -16,14 +16,14 @@ from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
 from daemon.api.problems import problem
 from daemon.config.config import SETTINGS, Config, load_config
 from daemon.container import container_lifetime
-from daemon.hosted import IDENTITY, MEMBERS
-from daemon.telemetry.ready import say
+from daemon.edge.hosted import IDENTITY, MEMBERS
+from daemon.monitoring.events.ready import say
 from mesh.dataclass import write_when_asked
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 from mesh.loop.descriptors import raise_limit
 
 if TYPE_CHECKING:
-    from daemon.hosted.startup import HostedStart
+    from daemon.edge.hosted.startup import HostedStart
 
 TOKEN_BYTES_MAX = 4096
 
@@ -72,7 +72,7 @@ def _take_hosted_variables() -> HostedStart | None:
     identity, members = (os.environ.pop(name, "").strip() for name in (IDENTITY, MEMBERS))
     if not identity and not members:
         return None
-    from daemon.hosted.startup import read_variables
+    from daemon.edge.hosted.startup import read_variables
 
     return read_variables(identity, members)
 
@@ -89,7 +89,7 @@ def _check_certificate(config: Config) -> None:
 
 
 def _run(config: Config, hosted: HostedStart | None) -> None:
-    from daemon.supervisor import run_node
+    from daemon.startup.supervisor import run_node
     from mesh.loop.clock import run
 
     raise_limit()

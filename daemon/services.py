@@ -1,4 +1,4 @@
-"""What the API's handlers may use; made by `daemon.app_wiring`, owned by nobody else."""
+"""What the API's handlers may use; made by `daemon.startup.app_wiring`, owned by nobody else."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ import trio
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
-from daemon.alerts.service import AlertService
+from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
+from daemon.base.changes import Pulse
 from daemon.base.tasks import BackgroundTasks
-from daemon.cdn.service import Cdn
+from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
@@ -21,25 +22,24 @@ from daemon.cluster.views import MemberViews
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.tls import ApiTls
-from daemon.discovery.address_book import AddressBook
 from daemon.documents.status import Addresses
-from daemon.domains.service import Domains
-from daemon.export.service import Exports
-from daemon.keeper.service import Keeper
-from daemon.metrics.recorder import Recorder
-from daemon.remotes.service import RemoteService
+from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.sponsoring import Sponsoring
+from daemon.files.cdn.service import Cdn
+from daemon.files.remotes.service import RemoteService
+from daemon.monitoring.alerts.service import AlertService
+from daemon.monitoring.events.events import EventLog
+from daemon.monitoring.events.headroom import Headroom
+from daemon.monitoring.events.refusals import Refusals
+from daemon.monitoring.export.service import Exports
+from daemon.monitoring.metrics.recorder import Recorder
+from daemon.providers.keeper.service import Keeper
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.unlocked import UnlockedKey
-from daemon.shards.service import Shards
-from daemon.sleep.service import SleepService
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database
 from daemon.sql.instances import Instances
-from daemon.telemetry.changes import Pulse
-from daemon.telemetry.events import EventLog
-from daemon.telemetry.headroom import Headroom
-from daemon.telemetry.refusals import Refusals
-from daemon.untrusted.sponsoring import Sponsoring
+from daemon.sql.shards.service import Shards
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
 from mesh.job import Jobs

@@ -1,4 +1,4 @@
-"""The daemon's child process for scheduled backups. It uses the messages of `daemon.keeper.child`:
+"""The daemon's child process for scheduled backups. It uses the messages of `daemon.providers.keeper.child`:
 
 daemon   {"job": "check" | "backup", "schedule": {...}, "previous": {"name", "last_complete"} | null, "home", "socket"}
 child    {"progress": TEXT, "written": BYTES}                                                      at most once a second
@@ -22,7 +22,7 @@ from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import S3, Directory, Folder, Location, Write
 from cli.backup.sections import Context
 from daemon.client import Client
-from daemon.keeper import child
+from daemon.providers.keeper import child
 from mesh.errors import FailedError, FreecloudError
 
 NICENESS = 10

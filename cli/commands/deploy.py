@@ -114,7 +114,7 @@ def _locate(options: argparse.Namespace) -> tuple[Path, Path | None]:
     if options.provider is not None and options.process is not None:
         raise UsageError("--process cannot be used with --provider", why="a static site has no processes")
     if options.name is not None:
-        from daemon.detection.detect import check_name
+        from daemon.apps.detection.detect import check_name
 
         check_name(options.name)
     if options.folder is not None and options.manifest is not None:

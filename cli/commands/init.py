@@ -25,7 +25,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 def run(options: argparse.Namespace) -> int:
     from cli.project.detection import chooses, detect_folder, report
-    from daemon.detection.detect import check_name
+    from daemon.apps.detection.detect import check_name
 
     folder = Path(options.folder)
     if not options.folder or not folder.is_dir():

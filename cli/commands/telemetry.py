@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import about, client_of, duration_ms, verb, verbs
 from daemon.client import segment
-from daemon.export.kinds import INTERVAL_S, KINDS, SAMPLE_RATE
+from daemon.monitoring.export.kinds import INTERVAL_S, KINDS, SAMPLE_RATE
 from mesh.errors import MissingError, UsageError
 
 if TYPE_CHECKING:

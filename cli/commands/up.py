@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import home_of, require_linux, text_of
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from daemon.config.join_secret import read_join_key
 from mesh.errors import FailedError, UsageError
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from cli import output
 from cli.options import read_text
 from cli.project.source_files import select
-from daemon.detection.detect import detect
-from daemon.detection.project import DEPTH_MAX, MARKERS, TEXT_BYTES_MAX
+from daemon.apps.detection.detect import detect
+from daemon.apps.detection.project import DEPTH_MAX, MARKERS, TEXT_BYTES_MAX
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 

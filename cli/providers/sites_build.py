@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO
 
 from cli import output
-from daemon.child_env import CREDENTIALS
+from daemon.base.child_env import CREDENTIALS
 from daemon.providers.sites_source import StaticApp, python_requirements
 from mesh.errors import FailedError, UsageError
 

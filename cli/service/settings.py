@@ -15,7 +15,7 @@ from cli.commands.up import FLAGS
 from cli.service.hooks import has_address
 from cli.service.processes import Daemon
 from cli.service.unit import Settings
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from daemon.config import join_secret
 from daemon.config.config import SETTINGS, Config, load_config, split_address
 from daemon.config.home import Home, load_ports

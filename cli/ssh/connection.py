@@ -23,7 +23,7 @@ from typing import IO, Any
 
 from cli import output
 from cli.ssh import remote
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from mesh.errors import DeadlineError, FailedError, FreecloudError, RefusedError, UnreachableError, UsageError
 
 LINE_BYTES_MAX = 1 << 16

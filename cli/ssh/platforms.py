@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
 

@@ -20,8 +20,8 @@ from cli.providers.vault_prompt import open_vault
 from cli.storage.paths import size
 from cli.storage.remote_names import PATH, SECRET
 from daemon.client import Client
+from daemon.files.remotes.login import RemoteLogin, login_in, new_login
 from daemon.providers.vault import Vault, find_node, vault_status
-from daemon.remotes.login import RemoteLogin, login_in, new_login
 from mesh.errors import DamagedError, FreecloudError, MissingError, RefusedError, UsageError
 from scheduler.providers.credential import Credential
 from scheduler.providers.rotation_policy import AUTO, OFF

@@ -20,8 +20,8 @@ from cli.storage.paths import size
 from cli.storage.remote_login import find_remote
 from cli.storage.remote_names import PATH
 from daemon.client import Client, segment
+from daemon.files.remotes.login import RemoteLogin, login_in
 from daemon.providers.vault import vault_status
-from daemon.remotes.login import RemoteLogin, login_in
 from mesh.errors import FreecloudError, MissingError, RefusedError
 from scheduler.providers.remote_entries import entry_of, restored_prefix
 

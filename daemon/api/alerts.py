@@ -7,7 +7,7 @@ from daemon.documents.alerts import Alerts
 
 
 async def list_alerts(call: Call) -> Alerts:
-    from daemon.alerts.documents import alerts_document
+    from daemon.monitoring.alerts.documents import alerts_document
 
     return alerts_document(call.services, with_resolved=call.is_set("all"))
 

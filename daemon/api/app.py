@@ -37,6 +37,7 @@ from daemon.api import (
     hosted,
     ingress,
     leaving,
+    metrics,
     node_services,
     nodes,
     provider_tasks,
@@ -69,7 +70,6 @@ from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
-from daemon.metrics import routes as metrics
 from daemon.services import Services
 from daemon.version import VERSION
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError

@@ -8,9 +8,9 @@ from typing import Any
 from consensus.ledger.records import Assignment
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.views import app_document, by_name, observed, report_of
+from daemon.base.clock import deadline_in
 from daemon.documents.apps import ExecLine
 from daemon.services import Services
 from gossip.record import ReplicaHealth

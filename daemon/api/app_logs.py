@@ -10,9 +10,9 @@ import trio
 
 from consensus.ledger.records import Assignment
 from daemon.api.answers import LINES, Emit, Lines
-from daemon.api.clock import deadline_in, wall_ms, when
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.views import by_name, observed
+from daemon.base.clock import deadline_in, wall_ms, when
 from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.services import Services
 from mesh.errors import MissingError, UsageError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from daemon.api.sites import site_documents
 from daemon.api.views import app_document
+from daemon.apps.domains.ownership import custom_domains
 from daemon.documents.apps import AppRemoved, RemovalEffects
-from daemon.domains.ownership import custom_domains
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.replica_secrets import role_of
 from daemon.secrets.sealed_secrets import SealedSecrets

@@ -7,12 +7,12 @@ from daemon.api.app_logs import last_words
 from daemon.api.body import json_of
 from daemon.api.domains import check_domains
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.restarts import follow_restart
 from daemon.api.run_views import run_documents
 from daemon.api.secrets import app_secrets_of
 from daemon.api.sites import site_documents
 from daemon.api.views import app_document, app_summary
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import App as AppDocument
 from daemon.documents.apps import (
     AppReasons,
@@ -43,7 +43,7 @@ async def list_apps(call: Call) -> Apps:
 async def show_app(call: Call) -> AppDocument:
     app = app_document(call.services, call.path("name"))
     if app["autoscale"] is not None:
-        from daemon.autoscaling.explanation import read_autoscaler
+        from daemon.apps.autoscaling.explanation import read_autoscaler
 
         app["autoscaler"] = await read_autoscaler(call.services, app["name"])
     return app
@@ -65,7 +65,7 @@ async def why_app(call: Call) -> AppReasons:
     scores = replica_scores(call.services, told.app)
     if manifest.autoscale is None:
         return {"lines": lines, "scores": scores}
-    from daemon.autoscaling.explanation import explain
+    from daemon.apps.autoscaling.explanation import explain
 
     return await explain(call.services, told.app, manifest, lines) | {"scores": scores}
 
@@ -83,7 +83,7 @@ async def plan_app(call: Call) -> Plan:
     manifest, steps = parse_manifest(text), []
     await check_domains(call.services, manifest, text)
     if manifest.bucket:
-        from daemon.s3.apps import check_bucket, plan_bucket
+        from daemon.files.s3.apps import check_bucket, plan_bucket
 
         await check_bucket(call.services, call.principal, manifest)
         steps = await plan_bucket(call.services, manifest)
@@ -135,7 +135,7 @@ async def remove_app(call: Call) -> AppRemoved:
     await call.services.scheduler.remove(name, deadline=deadline)
     try:
         if any(secret.startswith(bucket_secret(name, "")) for secret in call.services.ledger.state.secrets):
-            from daemon.s3.apps import revoke_app_keys
+            from daemon.files.s3.apps import revoke_app_keys
 
             await revoke_app_keys(call.services, name, deadline=deadline)
     finally:

@@ -12,8 +12,8 @@ from consensus.ledger.ledger_state import LedgerState
 from daemon.api.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.api.auth import OWNER
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
 from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
 from mesh.errors import RefusedError

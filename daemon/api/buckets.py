@@ -12,10 +12,10 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.proposals.refusal_texts import plain
 from daemon.api import objects
 from daemon.api.body import check, json_of
-from daemon.api.clock import when
 from daemon.api.groups import group_states
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import (
     BucketChanged,
     Buckets,

@@ -19,43 +19,43 @@ PURGE = schema((), keys="string[]")
 
 
 async def list_public(call: Call) -> PublicBuckets:
-    from daemon.cdn import publishing
+    from daemon.files.cdn import publishing
 
     return await publishing.list_public(call)
 
 
 async def publish(call: Call) -> PublicBucket:
-    from daemon.cdn import publishing
+    from daemon.files.cdn import publishing
 
     return await publishing.publish(call, await json_of(call, PUBLISH))
 
 
 async def unpublish(call: Call) -> PublicBucket:
-    from daemon.cdn import publishing
+    from daemon.files.cdn import publishing
 
     return await publishing.unpublish(call)
 
 
 async def show_cdn(call: Call) -> BucketCdn:
-    from daemon.cdn import management
+    from daemon.files.cdn import management
 
     return await management.show_cdn(call)
 
 
 async def set_cdn(call: Call) -> BucketCdn:
-    from daemon.cdn import management
+    from daemon.files.cdn import management
 
     return await management.set_cdn(call, await json_of(call, SET_CDN))
 
 
 async def remove_cdn(call: Call) -> BucketCdn:
-    from daemon.cdn import management
+    from daemon.files.cdn import management
 
     return await management.remove_cdn(call)
 
 
 async def purge(call: Call) -> PurgeResult:
-    from daemon.cdn import management
+    from daemon.files.cdn import management
 
     return await management.purge(call, (await json_of(call, PURGE)).get("keys"))
 

@@ -12,18 +12,18 @@ from consensus.ledger.records import App, Assignment, ReleaseState
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in, when
 from daemon.api.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable, with_full_cause
 from daemon.api.domains import check_domains
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.secrets import app_secrets_of
 from daemon.api.views import app_document, observed, replica_document, report_of
+from daemon.base.clock import deadline_in, when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import (
     DeployLine,
     Outcome,
 )
-from daemon.gateway.urls import exposure_warnings
+from daemon.edge.gateway.urls import exposure_warnings
 from daemon.services import Services
 from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.names import NodeId
@@ -53,7 +53,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     manifest = parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
     await check_domains(call.services, manifest, wanted["manifest"])
     if manifest.bucket:
-        from daemon.s3.apps import check_bucket
+        from daemon.files.s3.apps import check_bucket
 
         await check_bucket(call.services, call.principal, manifest)
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
@@ -71,7 +71,7 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
         await services.app_databases.open(name, deadline=deadline)
     notices = engine_warnings(services.ledger.state, manifest)
     if manifest.bucket:
-        from daemon.s3.apps import open_bucket
+        from daemon.files.s3.apps import open_bucket
 
         notices += await open_bucket(services, manifest, manifest_text, deadline=deadline)
     secrets = app_secrets_of(services)

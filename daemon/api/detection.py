@@ -26,7 +26,7 @@ DETECT = schema(
 
 
 async def detect_app(call: Call) -> Detection:
-    from daemon.detection.detect import detect  # loaded on first use, to keep an idle node small
+    from daemon.apps.detection.detect import detect  # loaded on first use, to keep an idle node small
 
     request = await json_of(call, DETECT)
     work = partial(

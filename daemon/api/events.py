@@ -8,11 +8,11 @@ import trio
 
 from daemon.api.answers import LINES, Allow, Emit, Lines
 from daemon.api.asgi import Receive, Send
-from daemon.api.clock import wall_ms, when
 from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import wall_ms, when
 from daemon.documents.system import Event as EventDocument
+from daemon.monitoring.events.events import Event
 from daemon.services import Services
-from daemon.telemetry.events import Event
 from mesh.errors import ExhaustedError, RefusedError
 
 EVENTS = schema((), follow="boolean")

@@ -26,10 +26,10 @@ from daemon.api.answers import Allow
 from daemon.api.app_exec import choose_replica
 from daemon.api.asgi import Receive, Send
 from daemon.api.body import parse
-from daemon.api.clock import deadline_in
 from daemon.api.operations import schema
 from daemon.api.problems import problem
 from daemon.api.views import by_name
+from daemon.base.clock import deadline_in
 from daemon.services import Services
 from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded, UsageError
 from mesh.http.messages import PeerGone

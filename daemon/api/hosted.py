@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.views import find_member
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.hosted import HostedVariables
-from daemon.hosted import MEMBERS
+from daemon.edge.hosted import MEMBERS
 from mesh.errors import UnavailableError, UsageError
 from mesh.security.validation import labels_of
 from mesh.transports.address import public_url_of
@@ -24,7 +24,7 @@ ADD = schema(
 
 
 async def add_node(call: Call) -> HostedVariables:
-    from daemon.hosted.admission import NewHostedNode, add_hosted_node
+    from daemon.edge.hosted.admission import NewHostedNode, add_hosted_node
 
     services, body = call.services, await json_of(call, ADD)
     if body["provider"] != "manual":
@@ -45,8 +45,8 @@ async def add_node(call: Call) -> HostedVariables:
 
 
 async def show_variables(call: Call) -> HostedVariables:
-    from daemon.hosted.admission import member_list
-    from daemon.hosted.variables import encode_variable
+    from daemon.edge.hosted.admission import member_list
+    from daemon.edge.hosted.variables import encode_variable
 
     services, notices = call.services, []
     try:

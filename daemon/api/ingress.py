@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from daemon.api.clock import when
 from daemon.api.operations import Call, Operation
+from daemon.base.clock import when
 from daemon.documents.ingress import FailedRequest, Ingress
 from daemon.services import Services
 from scheduler.ingress.accounts import End, RequestRecord

@@ -16,15 +16,15 @@ from consensus.ledger.records import Member, MemberStatus
 from consensus.ledger.voters import is_stopping
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in
 from daemon.api.link_views import keeps_quorum_without
 from daemon.api.links import collect_links
 from daemon.api.nodes import change_of
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.views import find_member, living_in, observed
+from daemon.base.clock import deadline_in
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
-from daemon.hosted.notices import removal_notices
+from daemon.edge.hosted.notices import removal_notices
 from daemon.services import Services
 from mesh.errors import DeadlineError, RefusedError, UnavailableError
 from mesh.names import NodeId

@@ -8,10 +8,10 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.records import Member
-from daemon.api.clock import deadline_in
 from daemon.api.link_views import as_paths, link_document, merge_reports, unused_transports
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.views import find_member, living_in, observed
+from daemon.base.clock import deadline_in
 from daemon.documents.nodes import Links, NodeLink, UnusedTransport
 from daemon.services import Services
 from daemon.version import FEATURE_LEVEL

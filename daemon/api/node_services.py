@@ -19,9 +19,9 @@ from consensus.ledger.ledger_services import (
 from consensus.ledger.records import MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
-from daemon.api.clock import wall_ms
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.base.clock import wall_ms
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.hosted import NodeService, NodeServices, ServiceLock, ServiceReserved
 from daemon.services import Services
 from mesh.errors import ConflictError, MissingError, UsageError
@@ -80,7 +80,7 @@ async def _hold(emit: Emit[ServiceLock]) -> None:
 
 
 async def reserve(call: Call) -> ServiceReserved:
-    from daemon.hosted.services import reserve_service, service_prefix
+    from daemon.edge.hosted.services import reserve_service, service_prefix
     from scheduler.providers.catalog import find_provider
 
     services, body = call.services, await json_of(call, RESERVE)
@@ -116,7 +116,7 @@ async def reserve(call: Call) -> ServiceReserved:
 
 
 async def admit(call: Call) -> NodeService:
-    from daemon.hosted.services import admit_service
+    from daemon.edge.hosted.services import admit_service
 
     services, body = call.services, await json_of(call, ADMIT)
     record = _find(services, call.path("name"))
@@ -135,7 +135,7 @@ async def remember_source(call: Call) -> NodeServices:
 
 async def note_refreshed(call: Call) -> NodeService:
     """Record the list before the container reports it, because a sleeping one may not connect for days."""
-    from daemon.hosted.variables import decode_members
+    from daemon.edge.hosted.variables import decode_members
 
     services, body = call.services, await json_of(call, REFRESHED)
     record = _find(services, call.path("name"))
@@ -179,7 +179,7 @@ def _find(services: Services, service_name: str) -> ServiceRecord:
 
 
 def _all(services: Services) -> NodeServices:
-    from daemon.hosted.services import service_prefix
+    from daemon.edge.hosted.services import service_prefix
 
     state = services.ledger.state
     records = sorted(state.services.records.values(), key=lambda record: record.name)

@@ -6,14 +6,14 @@ from consensus.ledger.ledger_entries import AddInvite, ChangeMember
 from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api import links
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in, when
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.upgrade import upgrade_document
 from daemon.api.views import by_name, find_member, node_document, replica_document, state_of
+from daemon.base.clock import deadline_in, when
+from daemon.cluster.discovery.address_book import address_as_typed
 from daemon.cluster.invites import check_invite, make_invite
+from daemon.cluster.leader_wait import change_deadline
 from daemon.config.reachability import invite_notices
-from daemon.discovery.address_book import address_as_typed
 from daemon.documents.nodes import (
     Invite,
     Node,
@@ -24,7 +24,7 @@ from daemon.documents.nodes import (
     NodeStory,
     Observation,
 )
-from daemon.hosted import MEMBERS
+from daemon.edge.hosted import MEMBERS
 from daemon.services import Services
 from gossip.messages import StreamProbe
 from gossip.service import STREAM_PROBE

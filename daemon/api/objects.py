@@ -8,11 +8,11 @@ from urllib.parse import unquote_to_bytes
 
 from consensus.layout.table import COPIES
 from daemon.api.answers import CONTENT, Content
-from daemon.api.clock import when
 from daemon.api.digests import checked, digests_of
 from daemon.api.disposition import attachment
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
-from daemon.api.patience import CHANGE_S, change_deadline
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.documents.files import (
     ObjectRemoved,
 )

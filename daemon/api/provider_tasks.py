@@ -11,7 +11,7 @@ START = schema(("action",), **dict.fromkeys(TEXTS, "string"), labels="string[]",
 
 
 async def start_task(call: Call) -> ProviderTask:
-    from daemon.keeper.tasks import checked_request
+    from daemon.providers.keeper.tasks import checked_request
 
     request = checked_request(await json_of(call, START))
     return call.services.keeper.tasks(call.services).start(request, call.principal.name)

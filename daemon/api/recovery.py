@@ -15,8 +15,8 @@ from consensus.groups.recovery import Remains
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import deadline_in
 from daemon.documents.recovery import Recovered, RecoveryPlan
 from daemon.documents.recovery import Survivor as SurvivorDocument
 from daemon.services import Services

@@ -28,19 +28,19 @@ async def list_remotes(call: Call) -> Remotes:
 
 
 async def add_remote(call: Call) -> RemoteSettings:
-    from daemon.remotes import management
+    from daemon.files.remotes import management
 
     return await management.add_remote(call.services, await json_of(call, ADD))
 
 
 async def set_cap(call: Call) -> RemoteSettings:
-    from daemon.remotes import management
+    from daemon.files.remotes import management
 
     return await management.set_cap(call.services, call.path("name"), (await json_of(call, CAP))["cap_bytes"])
 
 
 async def remove_remote(call: Call) -> RemoteRemoved:
-    from daemon.remotes import management
+    from daemon.files.remotes import management
 
     return await management.remove_remote(call.services, call.path("name"), call.is_set("keep_credential"))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import trio
 
 from daemon.api.answers import Emit
-from daemon.api.clock import deadline_in
 from daemon.api.views import observed, replica_document, report_of
+from daemon.base.clock import deadline_in
 from daemon.documents.apps import Replica, RestartLine
 from daemon.services import Services
 from mesh.errors import MissingError

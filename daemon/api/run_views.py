@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.ledger.ledger_runs import RunRecord, RunState
 from consensus.ledger.ledger_state import LedgerState
-from daemon.api.clock import wall_ms, when
+from daemon.base.clock import wall_ms, when
 from daemon.documents.apps import CronJob, Run
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.one_offs import serving_release, slots_around

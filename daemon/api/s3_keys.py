@@ -13,25 +13,25 @@ CREATE = schema((), name="string", buckets="string[]", all_buckets="boolean", re
 
 
 async def show_endpoint(call: Call) -> S3Endpoint:
-    from daemon.s3 import management
+    from daemon.files.s3 import management
 
     return await management.describe_endpoint(call.services, call.headers.get("host", ""))
 
 
 async def list_keys(call: Call) -> S3Keys:
-    from daemon.s3 import management
+    from daemon.files.s3 import management
 
     return await management.list_keys(call.services, call.headers.get("host", ""))
 
 
 async def create_key(call: Call) -> NewS3Key:
-    from daemon.s3 import management
+    from daemon.files.s3 import management
 
     return await management.create_key(call.services, await json_of(call, CREATE), call.headers.get("host", ""))
 
 
 async def remove_key(call: Call) -> S3KeyRemoved:
-    from daemon.s3 import management
+    from daemon.files.s3 import management
 
     return await management.remove_key(call.services, call.path("id"))
 

@@ -7,10 +7,10 @@ import re
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
 from daemon.api.body import json_of
-from daemon.api.clock import wall_ms, when
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.string_maps import strings_of
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
 from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, cast
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.shards import HolderState, Shard, ShardHolder, ShardPinned, Shards, ShardsForgotten, ShardState
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:
-    from daemon.shards.operations import HolderOverview, ShardOverview
+    from daemon.sql.shards.operations import HolderOverview, ShardOverview
 
 PATH = "/v1/db/shards"
 PIN = schema(("name", "holders"), name="string", holders="string[]")
@@ -20,7 +20,7 @@ OID_DIGITS_MAX = 10
 
 
 async def list_shards(call: Call) -> Shards:
-    from daemon.shards.operations import overview
+    from daemon.sql.shards.operations import overview
 
     table = call.query("table", "0")
     if not (table.isascii() and table.isdigit() and len(table) <= OID_DIGITS_MAX):
@@ -70,7 +70,7 @@ def _shard(shard: ShardOverview) -> Shard:
 
 
 async def pin_shard(call: Call) -> ShardPinned:
-    from daemon.shards.operations import pin
+    from daemon.sql.shards.operations import pin
 
     wanted = await json_of(call, PIN)
     names = await pin(call.services, wanted["name"], wanted["holders"], deadline=change_deadline(call.services))
@@ -78,8 +78,8 @@ async def pin_shard(call: Call) -> ShardPinned:
 
 
 async def forget_shards(call: Call) -> ShardsForgotten:
-    from daemon.shards.cluster import ASK_S
-    from daemon.shards.operations import forget
+    from daemon.sql.shards.cluster import ASK_S
+    from daemon.sql.shards.operations import forget
 
     wanted = await json_of(call, FORGET)
     if bool(wanted.get("shards")) == bool(wanted.get("lost")):

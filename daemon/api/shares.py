@@ -8,10 +8,10 @@ from urllib.parse import quote
 from daemon.api.answers import CONTENT, Content
 from daemon.api.auth import LINK
 from daemon.api.body import json_of
-from daemon.api.clock import when
 from daemon.api.objects import contents
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.tokens import LIFE_MS_MAX
+from daemon.base.clock import when
 from daemon.config.api_urls import api_origin
 from daemon.documents.files import Share, StoredObject
 from mesh.errors import RefusedError, UnavailableError, UsageError

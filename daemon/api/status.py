@@ -15,14 +15,14 @@ from daemon.api.backup import restore_warnings
 from daemon.api.operations import Call, Operation
 from daemon.api.upgrade import reported_level, upgrade_document
 from daemon.api.views import app_summary, living_in, observed, state_of
-from daemon.discovery.address_book import has_moved
+from daemon.cluster.discovery.address_book import has_moved
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
-from daemon.hosted.notices import hosted_warnings
+from daemon.edge.hosted.notices import hosted_warnings
+from daemon.edge.sleep.documents import sleep_warnings
 from daemon.services import Services
-from daemon.sleep.documents import sleep_warnings
-from daemon.storage_wiring import LIED
+from daemon.startup.storage_wiring import LIED
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART
@@ -83,7 +83,7 @@ def status_document(services: Services) -> Status:
         "alerted_warnings": [],
     }
     if services.alerts.monitor is not None:
-        from daemon.alerts.documents import add_alerts
+        from daemon.monitoring.alerts.documents import add_alerts
 
         add_alerts(services, status)
     return status

@@ -8,11 +8,11 @@ from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from daemon.api.answers import LINES, Emit, Lines
 from daemon.api.body import json_of
-from daemon.api.clock import deadline_in
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import CHANGE_S, change_deadline
 from daemon.api.stopping import keeps_votes, stop_warnings, until_votes_moved
 from daemon.api.views import observed
+from daemon.base.clock import deadline_in
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Job, Jobs, StopLine
 from daemon.services import Services

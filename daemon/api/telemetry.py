@@ -22,25 +22,25 @@ ADD = schema(
 
 
 async def list_destinations(call: Call) -> Destinations:
-    from daemon.export import management
+    from daemon.monitoring.export import management
 
     return await management.list_destinations(call.services)
 
 
 async def add_destination(call: Call) -> DestinationChanged:
-    from daemon.export import management
+    from daemon.monitoring.export import management
 
     return await management.add_destination(call.services, await json_of(call, ADD))
 
 
 async def remove_destination(call: Call) -> DestinationChanged:
-    from daemon.export import management
+    from daemon.monitoring.export import management
 
     return await management.remove_destination(call.services, call.path("name"))
 
 
 async def send_tests(call: Call) -> ExportTests:
-    from daemon.export import management
+    from daemon.monitoring.export import management
 
     return await management.send_tests(call.services, call.path("name"))
 

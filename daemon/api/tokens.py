@@ -8,9 +8,9 @@ from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import ApiToken
 from daemon.api.auth import SCOPES, make_token
 from daemon.api.body import json_of
-from daemon.api.clock import when
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.dashboard.sign_ins import is_browser
 from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
 from mesh.errors import MissingError, UsageError

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from daemon.api.buckets import limit_of
-from daemon.api.clock import when
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.uploads import UploadAborted, UploadPage
 
 PLACE = "/v1/uploads/{bucket}"

@@ -14,8 +14,8 @@ from consensus.ledger.ledger_vault import VAULT_LEVEL, DeleteEntry, PutEntry, Re
 from daemon.api.auth import OWNER
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
-from daemon.api.patience import change_deadline
 from daemon.api.string_maps import strings_of
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.vault import VaultEntry, VaultEntryRemoved, VaultKey, VaultLock, VaultStatus
 from mesh.errors import DamagedError, MissingError, RefusedError, UpgradeNeeded, UsageError
 
@@ -143,7 +143,7 @@ def _status(call: Call) -> VaultStatus:
 
 
 def _entry(call: Call, entry: ledger_vault.VaultEntry) -> VaultEntry:
-    from daemon.keeper.notices import restored_login
+    from daemon.providers.keeper.notices import restored_login
     from scheduler.providers import remote_entries
     from scheduler.providers.catalog import PROVIDERS
     from scheduler.providers.rotation_policy import due_ms, is_automatic

@@ -17,7 +17,7 @@ from daemon.api.body import parse
 from daemon.api.buckets import limit_of
 from daemon.api.objects import check_room
 from daemon.api.operations import Call, schema
-from daemon.api.patience import CHANGE_S, change_deadline
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.documents.files import ExportedVersion, ExportPage, VersionImported
 from mesh.errors import FreecloudError, UsageError
 from storage.chunks.chunks import Plain

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.buckets import limit_of
-from daemon.api.clock import when
 from daemon.api.operations import ARCHIVE, Call, Operation, schema
-from daemon.api.patience import change_deadline
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
 from storage.index.index_entries import StoredObject, Version
 from storage.index.index_rules import version_name

@@ -10,12 +10,12 @@ from consensus.ledger.ledger_runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
 from daemon.api.body import check
-from daemon.api.clock import deadline_in
 from daemon.api.operations import schema
-from daemon.api.patience import change_deadline
 from daemon.api.views import observed
 from daemon.backup.target import commit
-from daemon.s3.management import ensure_bucket
+from daemon.base.clock import deadline_in
+from daemon.cluster.leader_wait import change_deadline
+from daemon.files.s3.management import ensure_bucket
 from daemon.services import Services
 from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId

@@ -19,17 +19,17 @@ from consensus.ledger.records import ApiToken
 from daemon.api.backup import MARKER
 from daemon.api.body import check, parse
 from daemon.api.operations import schema
-from daemon.api.patience import change_deadline
 from daemon.api.vault import verified_entry
+from daemon.apps.domains.ownership import node_records, wildcard_suffixes
 from daemon.backup import releases
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.backup.target import commit, listed
-from daemon.cdn.settings import decode as decode_settings
-from daemon.domains.ownership import node_records, wildcard_suffixes
-from daemon.export.service import RECORD as DESTINATIONS
-from daemon.keeper.notices import restored_login
-from daemon.remotes.records import RemoteRecord, change_records
-from daemon.s3.management import has_bucket
+from daemon.cluster.leader_wait import change_deadline
+from daemon.files.cdn.settings import decode as decode_settings
+from daemon.files.remotes.records import RemoteRecord, change_records
+from daemon.files.s3.management import has_bucket
+from daemon.monitoring.export.service import RECORD as DESTINATIONS
+from daemon.providers.keeper.notices import restored_login
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
 from daemon.sql import attaching

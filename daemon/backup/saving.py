@@ -12,13 +12,13 @@ from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release
-from daemon.api.patience import change_deadline
+from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
-from daemon.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.cluster.leader_wait import change_deadline
 from daemon.dashboard.sign_ins import is_browser
-from daemon.domains.ownership import custom_domains, node_records, wildcard_suffixes
-from daemon.remotes.records import read_records
-from daemon.s3.management import has_bucket
+from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.files.remotes.records import read_records
+from daemon.files.s3.management import has_bucket
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services

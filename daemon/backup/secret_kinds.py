@@ -5,13 +5,13 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from daemon.api.backup import MARKER
-from daemon.cdn.service import PREFIX as PUBLIC_BUCKET
-from daemon.domains.certificates import ACCOUNT_KEY
-from daemon.domains.certificates import PREFIX as CERTIFICATE
-from daemon.export.service import RECORD as DESTINATIONS
-from daemon.keeper.notices import RESTORED_LOGIN
-from daemon.remotes.service import RECORD as REMOTES
-from daemon.s3.keys import USER_KEY
+from daemon.apps.domains.certificates import ACCOUNT_KEY
+from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
+from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
+from daemon.files.remotes.service import RECORD as REMOTES
+from daemon.files.s3.keys import USER_KEY
+from daemon.monitoring.export.service import RECORD as DESTINATIONS
+from daemon.providers.keeper.notices import RESTORED_LOGIN
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.sql.sql_salt import NAME as SQL_SALT
 from query.catalog.definitions import INSTANCE_SECRET

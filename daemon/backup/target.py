@@ -10,11 +10,11 @@ from contextlib import suppress
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
 from daemon.api.backup import MARKER
-from daemon.api.patience import change_deadline
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
-from daemon.export.store import DestinationStore
-from daemon.remotes.records import read_records
-from daemon.s3.keys import USER_KEY
+from daemon.files.remotes.records import read_records
+from daemon.files.s3.keys import USER_KEY
+from daemon.monitoring.export.store import DestinationStore
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services

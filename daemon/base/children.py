@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from mesh.errors import FailedError, Kind, rebuild
 
 LINE_BYTES_MAX = 256 * 1024

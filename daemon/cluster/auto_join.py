@@ -23,7 +23,7 @@ from daemon.config.listeners import Listeners, trio_listener
 from daemon.config.mesh_limits import for_handshakes
 from daemon.config.serving_limits import FOR_OWNER, for_api
 from daemon.config.tls import ApiTls
-from daemon.telemetry.ready import Ready
+from daemon.monitoring.events.ready import Ready
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
 from mesh.http.asgi import serve_asgi
 from mesh.loop.accepting import accept_chosen

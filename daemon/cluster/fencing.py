@@ -17,9 +17,9 @@ from consensus.ledger.boot import Doubt, Start
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.records import BootMark, Member, MemberStatus
+from daemon.base.changes import Pulse
 from daemon.cluster.rejoin import SelfPortrait, news
 from daemon.config.home import Home, sync_folder, write_atomically
-from daemon.telemetry.changes import Pulse
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
 from mesh.names import NodeId
 

@@ -7,7 +7,7 @@ import secrets
 from consensus.ledger.ledger_entries import CreateMesh
 from consensus.ledger.records import BootMark, Member, MemberStatus, MeshRecord
 from daemon.config.config import Config
-from daemon.gateway.addresses import own_addresses
+from daemon.edge.gateway.addresses import own_addresses
 from daemon.secrets.keys import DATA, GOSSIP, new_generation
 from daemon.version import FEATURE_LEVEL
 from mesh.names import MeshId, base32

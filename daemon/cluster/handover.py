@@ -11,7 +11,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import Member
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.names import Role

@@ -15,8 +15,8 @@ from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import Listeners
 from daemon.config.reachability import check_within_reach, explained
-from daemon.gateway.addresses import own_addresses
-from daemon.telemetry.ready import Ready, say
+from daemon.edge.gateway.addresses import own_addresses
+from daemon.monitoring.events.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import DamagedError, FreecloudError, InviteRefused, MissingError, RefusedError, UnreachableError
 from mesh.peers.join import JoinProfile, join

@@ -13,7 +13,7 @@ from contextlib import suppress
 import trio
 
 from consensus.ledger.ledger import Ledger
-from daemon.api.clock import deadline_in
+from daemon.base.clock import deadline_in
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.loop.clock import boottime

@@ -13,15 +13,15 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member, MemberStatus
 from consensus.log.disk import NoSpace
 from consensus.replica.epochs import epoch_number, term_in_epoch
+from daemon.base.changes import Pulse
+from daemon.cluster.discovery.address_book import AddressBook, has_moved
 from daemon.cluster.fencing import Standing
 from daemon.cluster.membership import MeshFile, own_shares, save_mesh_file, trusted_peers
 from daemon.config.config import Config, is_loopback
 from daemon.config.home import Home
-from daemon.discovery.address_book import AddressBook, has_moved
+from daemon.monitoring.events.events import EventLog
+from daemon.monitoring.events.refusals import Refusals
 from daemon.secrets.keys import GOSSIP, KeyHolder
-from daemon.telemetry.changes import Pulse
-from daemon.telemetry.events import EventLog
-from daemon.telemetry.refusals import Refusals
 from gossip.events import (
     GossipEvent,
     HeardAt,
@@ -142,7 +142,7 @@ class InStep:
         """Look for missing members by mDNS. `known` are those of the last run, because the ledger may be empty."""
         if not config.network.mdns or config.hosted or is_loopback(listen) or is_loopback(config.advertise or listen):
             return
-        from daemon.discovery.lan import LanDiscovery
+        from daemon.cluster.discovery.lan import LanDiscovery
 
         for member in known if not self._ledger.state.members else ():
             self.addresses.set_recorded(member.node_id, member.addresses)

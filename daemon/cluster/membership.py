@@ -13,7 +13,7 @@ from pathlib import Path
 
 from consensus.ledger.records import BootMark, KeyGeneration, Member
 from daemon.config.home import Home, write_atomically
-from daemon.sleep import SLEEPS_LABEL
+from daemon.edge.sleep import SLEEPS_LABEL
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, RefusedError
 from mesh.names import MeshId, NodeId

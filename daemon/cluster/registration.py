@@ -14,13 +14,13 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
+from daemon.base.changes import Pulse
 from daemon.cluster.fencing import Standing, announce, register
 from daemon.cluster.origin import original_place, record_origin
 from daemon.cluster.quarantine import kept_damaged
 from daemon.cluster.rejoin import SelfPortrait, as_admitted, forget_drained
 from daemon.config.home import Home
-from daemon.gateway.addresses import addresses_at_level
-from daemon.telemetry.changes import Pulse
+from daemon.edge.gateway.addresses import addresses_at_level
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.transports.address import URLS_LEVEL

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger import Ledger
-from daemon.api.clock import deadline_in, wall_ms
+from daemon.base.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
 from gossip.service import Gossip
 from mesh.errors import FreecloudError

@@ -72,7 +72,7 @@ class MemberViews:
         """Return each member's state for the leader's duties. An untrusted node without replicas is not marked out."""
         sights = dict(sights_of(self._gossip))
         in_use = {assignment.node for assignment in state.assignments.values()} if self._untrusted else set()
-        sleepers = state.sleep.nodes  # `daemon.sleep` marks them out, after the time that a wake may take
+        sleepers = state.sleep.nodes  # `daemon.edge.sleep` marks them out, after the time that a wake may take
         for node_id, view in self._untrusted.items():
             if view.state is MemberState.ALIVE:
                 sights[node_id] = Seen(Sight.ALIVE, view.since)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from consensus.ledger.ledger import Ledger
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from daemon.config.network_settings import NetworkSettings
 from mesh.names import NodeId
 from mesh.peers.peers import Peers

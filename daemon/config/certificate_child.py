@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
 
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, UsageError
 

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from daemon.api.clock import when
+from daemon.base.clock import when
 from daemon.config.api_settings import split_name
 from daemon.config.api_urls import api_origin, configured_hosts, machine_addresses, s3_hosts, s3_origin
 from daemon.config.certificate_child import (

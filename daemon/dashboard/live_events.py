@@ -6,7 +6,7 @@ import trio
 
 from daemon.api.events import event_document
 from daemon.dashboard.live_outbox import Feed
-from daemon.telemetry.events import EventLog
+from daemon.monitoring.events.events import EventLog
 
 GAP_S_MIN = 0.25
 

@@ -8,8 +8,8 @@ from math import inf
 import trio
 
 from daemon.api.app_logs import LOG_LINES_MAX, log_nodes
-from daemon.api.clock import wall_ms, when
 from daemon.api.views import by_name
+from daemon.base.clock import wall_ms, when
 from daemon.dashboard.live_log_buffer import Line, LogBuffer
 from daemon.dashboard.live_outbox import Feed
 from daemon.documents.apps import LogLine

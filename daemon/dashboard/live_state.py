@@ -13,9 +13,9 @@ from daemon.api import apps, domains, node_services, nodes, provider_tasks, secr
 from daemon.api.asgi import Request
 from daemon.api.operations import Operation
 from daemon.api.problems import problem
+from daemon.base.changes import Pulse
 from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_outbox import Feed
-from daemon.telemetry.changes import Pulse
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 

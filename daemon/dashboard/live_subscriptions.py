@@ -18,8 +18,8 @@ from daemon.dashboard.live_logs import follow_logs
 from daemon.dashboard.live_outbox import Feed, Outbox
 from daemon.dashboard.live_state import STATE_TOPICS, follow_state
 from daemon.documents.metrics import Metrics
-from daemon.metrics.cluster import watch
-from daemon.metrics.query import Query, parse_query
+from daemon.monitoring.metrics.cluster import watch
+from daemon.monitoring.metrics.query import Query, parse_query
 from daemon.services import Services
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UsageError

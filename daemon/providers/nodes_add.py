@@ -15,7 +15,7 @@ from dataclasses import asdict, replace
 
 from daemon.client import Client
 from daemon.documents.hosted import NodeAdded, NodeService, NodeServices, ServiceReserved
-from daemon.hosted import IDENTITY, MEMBERS
+from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.providers.nodes_deploy import CONNECT_S, await_node
 from daemon.providers.nodes_records import (
     Owner,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from daemon.client import Client, segment
 from daemon.documents.hosted import HostedVariables, NodeDeleted, NodeService
-from daemon.hosted import MEMBERS
+from daemon.edge.hosted import MEMBERS
 from daemon.providers.nodes_records import (
     check_owner,
     find_service,

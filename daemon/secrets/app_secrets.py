@@ -15,7 +15,7 @@ from typing import NamedTuple
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from consensus.ledger.records import ReleaseState
-from daemon.api.clock import wall_ms
+from daemon.base.clock import wall_ms
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudError, MissingError
 from scheduler.manifest.app_secrets import APP_SECRETS, batch_name, batch_numbers

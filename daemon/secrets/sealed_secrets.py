@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import SecretRecord
-from daemon.api.clock import wall_ms
+from daemon.base.clock import wall_ms
 from daemon.secrets.keys import DATA, KeyHolder, open_secret, seal_secret
 from mesh.errors import DamagedError, MissingError
 from scheduler.manifest.app_secrets import EMPTY_BATCH, is_batch

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
-from daemon.api.patience import change_deadline
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.db_instances import DbInstance, InstanceAttached, InstanceDetached
 from daemon.services import Services
 from daemon.sql.instance_check import check_login
@@ -40,7 +40,7 @@ from scheduler.manifest.manifest import ENGINE, ENGINE_NAME
 from scheduler.shared_databases import apps_on_engine
 
 if TYPE_CHECKING:
-    from daemon.shards.cluster import Cluster
+    from daemon.sql.shards.cluster import Cluster
 
 INSTANCES_MAX = 32
 SIZE_MIN = 1_000_000

@@ -26,12 +26,12 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
 from consensus.proposals.read_indexes import PROMISING
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from daemon.config.limits import NodeLimits
-from daemon.shards.calls import ShardCalls
+from daemon.monitoring.events.headroom import spared_bytes, sql_memory_bytes
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
-from daemon.telemetry.headroom import spared_bytes, sql_memory_bytes
+from daemon.sql.shards.calls import ShardCalls
 from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, ProtocolError

@@ -19,7 +19,7 @@ from cli.backup.s3_locations import Access, Prefix
 from cli.backup.schedule_child import check, scheduled_name
 from cli.storage.paths import path_of
 from cli.storage.remote_removal import _delete_chunks
-from daemon.remotes.login import RemoteLogin
+from daemon.files.remotes.login import RemoteLogin
 from storage.backends import s3
 from tests.e2e.cluster import Cluster, Daemon, Done, cluster, freecloud, wait_until
 from tests.e2e.cuts import WHEREAMI

@@ -19,8 +19,8 @@ import pytest
 
 from cli.commands.pack import pack
 from cli.documents import PRINTED
+from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
-from daemon.remotes.login import new_login
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import create_header
 from tests.e2e import cloudflare

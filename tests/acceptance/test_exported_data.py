@@ -17,9 +17,9 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from daemon.export.items import LogLine, Point, PointKind
-from daemon.export.sinks import elastic, influx
-from daemon.export.sinks.base import Delivery, Target
+from daemon.monitoring.export.items import LogLine, Point, PointKind
+from daemon.monitoring.export.sinks import elastic, influx
+from daemon.monitoring.export.sinks.base import Delivery, Target
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.http_double import Response
 from tests.e2e.influx import Influxdb, InfluxDouble, influxdb, needs_influxdb

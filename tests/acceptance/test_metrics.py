@@ -22,7 +22,7 @@ import psycopg
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from daemon.metrics.query import NAMES
+from daemon.monitoring.metrics.query import NAMES
 from mesh.errors import MissingError, UsageError
 from tests.e2e.cluster import Cluster, Daemon, cluster, freecloud, wait_until
 from tests.e2e.terminal import in_terminal

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from daemon.hosted import IDENTITY, MEMBERS
-from daemon.hosted.variables import decode_members
+from daemon.edge.hosted import IDENTITY, MEMBERS
+from daemon.edge.hosted.variables import decode_members
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, Done, cluster, wait_until
 from tests.e2e.dialog import dialog
 from tests.providers.double import DROP, Cloud, Double, cloud

@@ -14,8 +14,8 @@ import pytest
 
 from daemon.backup.restoring import STEPS
 from daemon.client import Client
+from daemon.files.remotes.login import login_in
 from daemon.providers.vault import open_with_passphrase
-from daemon.remotes.login import login_in
 from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket, check_s3_objects, check_website
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.teller import connect

@@ -38,15 +38,15 @@ from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.raft.messages import EntryKind
 from consensus.replica.epochs import LEDGER_GROUP
+from daemon.apps.domains.certificates import Certificates
 from daemon.cluster.membership import load_mesh_file
 from daemon.config.home import Home, load_ports
 from daemon.config.network_settings import load_network_settings
 from daemon.dashboard.browser_keys import key_hash
-from daemon.domains.certificates import Certificates
-from daemon.export import destinations
-from daemon.export.service import RECORD
+from daemon.files.remotes.login import login_in
+from daemon.monitoring.export import destinations
+from daemon.monitoring.export.service import RECORD
 from daemon.providers.vault import open_as_keeper, open_with_passphrase
-from daemon.remotes.login import login_in
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from daemon.sleep import WAKE_LINE
+from daemon.edge.sleep import WAKE_LINE
 from tests.acceptance.test_hosted import APP, ON_HOSTED, network, ok
 from tests.e2e.cluster import wait_until
 from tests.e2e.hosted import variables_in

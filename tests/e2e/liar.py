@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import trio
 
-import daemon.untrusted.guest
+import daemon.edge.untrusted.guest
 from daemon.__main__ import main
 from mesh.rpc.server import Caller
 from storage.replication.chunk_calls import ChunkKept
@@ -32,5 +32,5 @@ class Liar(GuestStore):
 
 
 if __name__ == "__main__":
-    cast(Any, daemon.untrusted.guest).GuestStore = Liar
+    cast(Any, daemon.edge.untrusted.guest).GuestStore = Liar
     sys.exit(main(sys.argv[1:]))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.cdn.settings import Settings, check_cdn, decode, encode
+from daemon.files.cdn.settings import Settings, check_cdn, decode, encode
 from mesh.errors import UsageError
 
 _ZONE = b"0123456789abcdef" * 2

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from cli.commands.telemetry_input import has_secret, parse_target
-from daemon.export.destinations import decode, encode
-from daemon.export.management import destination_of
+from daemon.monitoring.export.destinations import decode, encode
+from daemon.monitoring.export.management import destination_of
 from mesh.errors import ExhaustedError, UsageError
 from tests.unit.export.test_destination_input import PASTED, URL
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from daemon.export.sinks import elastic, influx, otlp
-from daemon.export.sinks.base import Target
-from daemon.export.sinks.http import Poster, Reply
+from daemon.monitoring.export.sinks import elastic, influx, otlp
+from daemon.monitoring.export.sinks.base import Target
+from daemon.monitoring.export.sinks.http import Poster, Reply
 from mesh.errors import UsageError
 
 EXAMPLES = (

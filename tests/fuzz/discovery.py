@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.discovery.announcements import announced_name, announcer_of, split_report
+from daemon.cluster.discovery.announcements import announced_name, announcer_of, split_report
 from mesh.names import MeshId, NodeId
 
 MESH, MEMBER, OTHER = MeshId("m" * 26), NodeId("a" * 26), NodeId("b" * 26)

@@ -6,7 +6,7 @@ import base64
 from contextlib import suppress
 from dataclasses import replace
 
-from daemon.hosted.variables import (
+from daemon.edge.hosted.variables import (
     PREFIXES,
     VARIABLES,
     HostedIdentity,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.cdn.settings import Settings, decode, encode
+from daemon.files.cdn.settings import Settings, decode, encode
 from storage.s3.cors import parse_rules
 from storage.s3.cors_rules import cors_headers
 from storage.s3.errors import S3Error

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from consensus.ledger.ledger_alerts import AlertRecord
-from daemon.alerts.alerter import Send
-from daemon.alerts.findings import CRITICAL, NO_QUORUM, Finding, Key, Observation
-from daemon.export.sinks.base import Delivery
+from daemon.monitoring.alerts.alerter import Send
+from daemon.monitoring.alerts.findings import CRITICAL, NO_QUORUM, Finding, Key, Observation
+from daemon.monitoring.export.sinks.base import Delivery
 
 
 def observation(found: set[Key], unsure: set[Key], *, has_leader: bool) -> Observation:

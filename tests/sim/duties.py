@@ -12,8 +12,8 @@ from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Seen, S
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.records import KeyGeneration, KeyShare, Member, SecretRecord
 from consensus.raft.outputs import Refusal
+from daemon.base.changes import Pulse
 from daemon.cluster.views import group_facts
-from daemon.telemetry.changes import Pulse
 from mesh.names import NodeId
 from tests.sim.agreeing import Agreeing
 from tests.sim.client import Answer

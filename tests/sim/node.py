@@ -14,7 +14,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.raft.messages import Envelope
 from consensus.replica.epochs import LEDGER_GROUP
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FencedError
 from mesh.names import NodeId

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 from gossip.record import ReplicaReport
 from mesh.errors import FreecloudError
 from mesh.machine import BEAT_S

@@ -9,8 +9,8 @@ from consensus.ledger.ledger_hosted import AdmitHosted, for_hosted
 from consensus.ledger.ledger_sleep import NEVER_SLEPT, LastReport
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
-from daemon.sleep.idleness import Idleness, Usage
-from daemon.sleep.waker import Facts, Steps, Waker
+from daemon.edge.sleep.idleness import Idleness, Usage
+from daemon.edge.sleep.waker import Facts, Steps, Waker
 from tests.unit.consensus.test_ledger_state import member as keyed_member
 
 BOX = keyed_member(9, "box")

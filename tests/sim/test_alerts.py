@@ -9,8 +9,8 @@ import pytest
 
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL, RESOLUTION_SENT, AlertRecord, for_alerts
 from consensus.ledger.records import Member
-from daemon.alerts.alerter import Alerter, Situation
-from daemon.alerts.findings import APP_FAILING, Key
+from daemon.monitoring.alerts.alerter import Alerter, Situation
+from daemon.monitoring.alerts.findings import APP_FAILING, Key
 from tests.sim.alerting import Destinations, observation
 from tests.sim.client import Answer
 from tests.sim.cluster import Cluster

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 
 
 class Waking:

@@ -29,8 +29,8 @@ from nacl.signing import SigningKey
 from consensus.ledger import boot
 from consensus.log.disk import RealDisk
 from daemon.config.home import Home, place_of
-from daemon.export.sinks.base import Target
-from daemon.metrics.history import read_rows
+from daemon.monitoring.export.sinks.base import Target
+from daemon.monitoring.metrics.history import read_rows
 from mesh.names import node_id_of
 from mesh.security import identity
 from tests.e2e.cluster import Daemon, Done, wait_until

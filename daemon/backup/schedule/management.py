@@ -9,8 +9,6 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import MemberStatus
-from daemon.api.clock import deadline_in, when
-from daemon.api.patience import change_deadline
 from daemon.api.string_maps import strings_of
 from daemon.api.views import find_member
 from daemon.backup.schedule.process import CHECK_S, check_destination
@@ -19,6 +17,8 @@ from daemon.backup.schedule.runner import node_name
 from daemon.backup.schedule.service import CHECK, RECORD, Check
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import begun
+from daemon.base.clock import deadline_in, when
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
 from daemon.services import Services
 from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError

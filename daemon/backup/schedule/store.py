@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
-from daemon.api.patience import change_deadline
 from daemon.backup.schedule.records import Record, decode, encode
 from daemon.backup.schedule.service import RECORD
+from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.services import Services
 from mesh.errors import ConflictError

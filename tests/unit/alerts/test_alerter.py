@@ -19,9 +19,9 @@ from consensus.ledger.ledger_alerts import (
     for_alerts,
 )
 from consensus.ledger.ledger_entries import Done, RaiseFeatureLevel
-from daemon.alerts.alerter import Alerter, Send, Situation, progress_of
-from daemon.alerts.findings import DISK_FULL, NO_QUORUM, NODE_DOWN, Key
-from daemon.export.sinks.base import Delivery
+from daemon.monitoring.alerts.alerter import Alerter, Send, Situation, progress_of
+from daemon.monitoring.alerts.findings import DISK_FULL, NO_QUORUM, NODE_DOWN, Key
+from daemon.monitoring.export.sinks.base import Delivery
 from tests.sim.alerting import Destinations, observation
 from tests.unit.consensus.test_ledger_state import NOW, Script, member
 

@@ -11,10 +11,19 @@ from consensus.layout.table import PARTITIONS, Layout, Place
 from consensus.ledger.ledger_runs import AppRuns, RunRecord, RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, MemberStatus, Release, ReleaseState
-from daemon.alerts import rules
-from daemon.alerts.error_rates import ErrorRates
-from daemon.alerts.findings import APP_FAILING, CRON_FAILED, DISK_FULL, HIGH_5XX, NODE_DOWN, Key, Observation, Timers
-from daemon.alerts.rules import NodeFacts
+from daemon.monitoring.alerts import rules
+from daemon.monitoring.alerts.error_rates import ErrorRates
+from daemon.monitoring.alerts.findings import (
+    APP_FAILING,
+    CRON_FAILED,
+    DISK_FULL,
+    HIGH_5XX,
+    NODE_DOWN,
+    Key,
+    Observation,
+    Timers,
+)
+from daemon.monitoring.alerts.rules import NodeFacts
 from gossip.record import NodeRecord
 from mesh.names import NodeId
 from scheduler.manifest.manifest import encode_manifest

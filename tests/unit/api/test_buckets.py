@@ -20,8 +20,8 @@ from daemon.api.auth import make_token
 from daemon.api.objects import check_room
 from daemon.config.config import Config
 from daemon.config.serving_limits import OBJECT_BYTES_MAX
+from daemon.monitoring.events.refusals import Refusals
 from daemon.services import Services
-from daemon.telemetry.refusals import Refusals
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from daemon.api import census
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 
 
 @pytest.mark.autojump

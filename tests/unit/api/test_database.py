@@ -21,8 +21,8 @@ from daemon.api.auth import make_token
 from daemon.api.database import ARROW
 from daemon.config.config import Config
 from daemon.config.home import Home
+from daemon.monitoring.events.refusals import Refusals
 from daemon.services import Services
-from daemon.telemetry.refusals import Refusals
 from mesh.http.asgi import asgi_handler
 from query.errors import SqlError
 from tests.unit.api.test_app import some_time

@@ -15,9 +15,9 @@ from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger.records import Member, MemberStatus
 from daemon.api.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
+from daemon.base.changes import Pulse
 from daemon.documents.nodes import NodeLeaving
 from daemon.services import Services
-from daemon.telemetry.changes import Pulse
 from gossip.members import MemberState
 from mesh.errors import RefusedError
 from storage.maintenance.audit import Spared

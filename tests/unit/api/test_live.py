@@ -5,13 +5,13 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from daemon.base.changes import Pulse
 from daemon.dashboard.live_events import follow_events
 from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_log_buffer import BYTES_MAX, LINES_MAX, Line, LogBuffer
 from daemon.dashboard.live_outbox import Feed, Outbox
 from daemon.dashboard.live_state import follow_state
-from daemon.telemetry.changes import Pulse
-from daemon.telemetry.events import EVENTS_KEPT, EventLog
+from daemon.monitoring.events.events import EVENTS_KEPT, EventLog
 from scheduler.log_cursor import Cursor
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from consensus.ledger.records import Member
 from daemon.api.nodes import _answers, _find_at
-from daemon.discovery.address_book import AddressBook
+from daemon.cluster.discovery.address_book import AddressBook
 from daemon.services import Services
 from gossip.messages import StreamAnswer, StreamProbe
 from gossip.service import STREAM_PROBE

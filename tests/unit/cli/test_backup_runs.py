@@ -13,11 +13,11 @@ from cli.backup import catalog, disk_marker, operations, schedule_child, section
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Folder
 from cli.backup.schedule_child import Previous
-from daemon.alerts import rules
-from daemon.alerts.findings import Observation
 from daemon.backup.schedule.records import Record, Schedule, Success
 from daemon.backup.schedule.runner import Runner
 from daemon.backup.schedule.timing import NEVER_MS, finished
+from daemon.monitoring.alerts import rules
+from daemon.monitoring.alerts.findings import Observation
 from mesh.errors import FailedError
 
 KEY = ArchiveKey(bytes(16), 65536, 3, bytes(32))

@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 from consensus.ledger.leadership import while_leading
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 
 
 async def test_each_term_gets_its_own_call_even_if_the_step_down_was_missed():

@@ -26,7 +26,7 @@ from consensus.ledger.ledger_services import (
 )
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import HostedNode
-from daemon.hosted.notices import hosted_warnings
+from daemon.edge.hosted.notices import hosted_warnings
 from tests.unit.consensus.test_ledger_state import Script, code, member
 
 SERVICE = "fc-12345678-web"

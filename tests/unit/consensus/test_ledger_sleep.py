@@ -21,8 +21,8 @@ from consensus.ledger.ledger_sleep import (
     for_sleep,
 )
 from consensus.ledger.ledger_state import LedgerState
-from daemon.sleep import documents
-from daemon.sleep.documents import shared_hours, sleep_warnings
+from daemon.edge.sleep import documents
+from daemon.edge.sleep.documents import shared_hours, sleep_warnings
 from tests.sim.sleeping_node import ADMIT_BOX, BOX
 from tests.unit.consensus.test_ledger_state import Script, code, member
 

@@ -26,8 +26,8 @@ from consensus.ledger.ledger_vault import VaultSnapshot
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
 from daemon.backup import saving
 from daemon.backup.secret_kinds import TREATMENTS, treatment_of
-from daemon.remotes.login import RemoteLogin
-from daemon.remotes.records import RemoteRecord
+from daemon.files.remotes.login import RemoteLogin
+from daemon.files.remotes.records import RemoteRecord
 from scheduler.providers.remote_entries import restored_prefix
 from tests.unit.test_house import PACKAGES
 
@@ -65,11 +65,11 @@ WRITERS = {
     "daemon/api/secrets.py": "NAME",
     "daemon/backup/restoring.py": "backup:login:",
     "daemon/backup/target.py": "backup:restore",
-    "daemon/cdn/directory.py": "public:",
-    "daemon/domains/issuer.py": "tls:",
-    "daemon/export/store.py": "telemetry:destinations",
-    "daemon/remotes/records.py": "storage:remotes",
-    "daemon/s3/keys.py": "s3:key:",
+    "daemon/files/cdn/directory.py": "public:",
+    "daemon/apps/domains/issuer.py": "tls:",
+    "daemon/monitoring/export/store.py": "telemetry:destinations",
+    "daemon/files/remotes/records.py": "storage:remotes",
+    "daemon/files/s3/keys.py": "s3:key:",
     "daemon/secrets/app_secrets.py": "env:",
     "daemon/secrets/bucket_keys.py": "bucket:",
     "daemon/sql/app_databases.py": "database:",

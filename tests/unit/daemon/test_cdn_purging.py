@@ -7,10 +7,10 @@ from math import inf
 
 import pytest
 
-from daemon.cdn.purge_queue import BATCH, EVERYTHING, GIVE_UP_S, RETRY_MAX_S, PurgeQueue
-from daemon.cdn.senders import purge_at_cloudflare, purge_by_method, urls_of
-from daemon.cdn.settings import Settings, check_cdn, decode, encode
-from daemon.export.sinks.base import Delivery
+from daemon.files.cdn.purge_queue import BATCH, EVERYTHING, GIVE_UP_S, RETRY_MAX_S, PurgeQueue
+from daemon.files.cdn.senders import purge_at_cloudflare, purge_by_method, urls_of
+from daemon.files.cdn.settings import Settings, check_cdn, decode, encode
+from daemon.monitoring.export.sinks.base import Delivery
 from mesh.errors import DamagedError, UsageError
 from storage.s3.cors_rules import CorsRule
 from tests.e2e.cloudflare import TOKEN, ZONE, cloudflare

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from daemon.child_env import child_env
+from daemon.base.child_env import child_env
 from tests.unit.test_house import name, sources
 
 

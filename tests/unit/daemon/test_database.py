@@ -20,11 +20,11 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel
 from consensus.ledger.ledger_state import LedgerState
 from daemon.config.limits import NodeLimits
-from daemon.shards.calls import ShardCalls
 from daemon.sql import database
 from daemon.sql.database import Database, DatabaseSecrets, wire_limits
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
+from daemon.sql.shards.calls import ShardCalls
 from mesh.loop.linux_calls import process_descriptor
 from mesh.security.identity import create_identity
 from query.channel.line import Line

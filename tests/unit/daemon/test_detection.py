@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from daemon.detection.detect import detect, name_from
-from daemon.detection.manifest_text import yaml_of
+from daemon.apps.detection.detect import detect, name_from
+from daemon.apps.detection.manifest_text import yaml_of
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import MIB, AppKind, Manifest

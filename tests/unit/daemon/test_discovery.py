@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 import trio
 
+from daemon.cluster.discovery import lan, relocation
+from daemon.cluster.discovery.address_book import HINTS_MAX, AddressBook, address_as_typed
+from daemon.cluster.discovery.announcements import announced_name, announcer_of
+from daemon.cluster.discovery.interfaces import Interface
+from daemon.cluster.discovery.lan import LanDiscovery, lan_interfaces
+from daemon.cluster.discovery.relocation import relocate, replacement
 from daemon.config.config import Config
 from daemon.config.home import Home, load_ports, save_ports
 from daemon.config.listeners import AddressMissing, open_listeners
-from daemon.discovery import lan, relocation
-from daemon.discovery.address_book import HINTS_MAX, AddressBook, address_as_typed
-from daemon.discovery.announcements import announced_name, announcer_of
-from daemon.discovery.interfaces import Interface
-from daemon.discovery.lan import LanDiscovery, lan_interfaces
-from daemon.discovery.relocation import relocate, replacement
 from gossip.members import MemberState
 from mesh.errors import UsageError
 from mesh.names import MeshId, NodeId

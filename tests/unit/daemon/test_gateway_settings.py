@@ -9,8 +9,8 @@ import pytest
 
 from daemon.config.config import load_config
 from daemon.documents.status import Addresses
-from daemon.gateway.addresses import addresses_at_level, own_addresses
-from daemon.gateway.settings import gateway_notices, ingress_config
+from daemon.edge.gateway.addresses import addresses_at_level, own_addresses
+from daemon.edge.gateway.settings import gateway_notices, ingress_config
 from mesh.http.limits import GatewayMode
 
 LOCAL = Addresses(mesh="127.0.0.1:6700", http="127.0.0.1:6780", ingress="127.0.0.1:6781", sql="127.0.0.1:6754")

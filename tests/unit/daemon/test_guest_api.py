@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from unittest.mock import MagicMock
 
-from daemon.untrusted.guest_api import GuestApi
+from daemon.edge.untrusted.guest_api import GuestApi
 from mesh.names import NodeId
 from storage.chunks.lazy_store import Shelf
 from tests.unit.storage.test_upkeep import NAME, SEALED

@@ -12,11 +12,11 @@ from consensus.ledger.ledger_entries import Admit, RemoveMember
 from consensus.ledger.ledger_hosted import HOSTED_LEVEL, SetListed, for_hosted
 from daemon.cluster.membership import load_mesh_file, save_mesh_file
 from daemon.config.home import Home
-from daemon.hosted.admission import public_addresses
-from daemon.hosted.notices import hosted_warnings, removal_notices
-from daemon.hosted.startup import HostedStart, read_variables
-from daemon.hosted.variables import HostedIdentity, ListedMember, MemberList, encode_variable
-from daemon.untrusted.sponsoring import news_of
+from daemon.edge.hosted.admission import public_addresses
+from daemon.edge.hosted.notices import hosted_warnings, removal_notices
+from daemon.edge.hosted.startup import HostedStart, read_variables
+from daemon.edge.hosted.variables import HostedIdentity, ListedMember, MemberList, encode_variable
+from daemon.edge.untrusted.sponsoring import news_of
 from mesh.errors import RefusedError, UsageError
 from mesh.link.hello import Hello
 from mesh.names import MeshId

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from daemon.telemetry.events import EventLog
-from daemon.telemetry.log import FILE_BYTES_MAX, STDERR, Journal
+from daemon.monitoring.events.events import EventLog
+from daemon.monitoring.events.log import FILE_BYTES_MAX, STDERR, Journal
 
 
 @pytest.fixture

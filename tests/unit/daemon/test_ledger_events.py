@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut, PutRelease
 from consensus.ledger.ledger_runs import PlaceRun, for_runs
 from consensus.ledger.records import Release
-from daemon.telemetry.ledger_events import LedgerStory
+from daemon.monitoring.events.ledger_events import LedgerStory
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import NOW, Script, member
 

@@ -13,12 +13,12 @@ import pytest
 
 from consensus.fsm.sealed_sqlite import damaged
 from consensus.groups.directory import SLOTS
-from daemon import supervisor
 from daemon.cluster.fencing import StartOver
 from daemon.config.config import Config
 from daemon.config.home import Home
-from daemon.supervisor import LIVES_MAX, run_node
-from daemon.telemetry.ready import Ready
+from daemon.monitoring.events.ready import Ready
+from daemon.startup import supervisor
+from daemon.startup.supervisor import LIVES_MAX, run_node
 from mesh.errors import DamagedError, FailedError, FencedError
 
 
@@ -91,7 +91,7 @@ class Robbed:
 
 
 async def test_a_home_that_is_taken_away_is_told_in_words(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr("daemon.node.Node", Robbed)
+    monkeypatch.setattr("daemon.startup.node.Node", Robbed)
     with pytest.raises(FailedError, match="h is missing"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
 

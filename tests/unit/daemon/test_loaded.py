@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-AT_START = "daemon.__main__, daemon.supervisor, daemon.node, daemon.app_wiring"
+AT_START = "daemon.__main__, daemon.startup.supervisor, daemon.startup.node, daemon.startup.app_wiring"
 FOR_APPS = "scheduler.manifest.manifest_reader, scheduler.bundles.archive_entries"
 
 OF_NO_USE = {"difflib", "pyarrow", "scheduler.runtimes.shim_run", "zipfile"}
@@ -36,12 +36,20 @@ def test_a_node_with_an_app_has_loaded_what_it_needs_and_no_more() -> None:
 
 def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
     optional = ("storage.s3.", "storage.backends", "storage.maintenance.remote", "storage.objects.multipart")
-    optional += ("daemon.s3.", "daemon.cdn.", "daemon.remotes.", "daemon.backup.schedule.", "anycrc", "xml.", "pyexpat")
+    optional += (
+        "daemon.files.s3.",
+        "daemon.files.cdn.",
+        "daemon.files.remotes.",
+        "daemon.backup.schedule.",
+        "anycrc",
+        "xml.",
+        "pyexpat",
+    )
     loaded = {name for name in loaded_by(AT_START) if name.startswith(optional)}
     assert loaded <= {
-        "daemon.s3.service",
-        "daemon.cdn.service",
-        "daemon.remotes.service",
+        "daemon.files.s3.service",
+        "daemon.files.cdn.service",
+        "daemon.files.remotes.service",
         "daemon.backup.schedule.service",
     }
 

@@ -15,10 +15,10 @@ from consensus.ledger.ledger_entries import Entry, PutRelease, PutSecret, Remove
 from consensus.ledger.records import Assignment, Release, ReleaseState
 from daemon.api.app_removal import secret_names
 from daemon.backup.releases import check_secret_level
+from daemon.edge.untrusted.order_contents import orders_for
 from daemon.secrets.app_secrets import AppSecrets, expand_app_secrets, remove_app_secrets
 from daemon.secrets.keys import DATA, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.untrusted.order_contents import orders_for
 from mesh.errors import ConflictError, DamagedError, DeadlineError, ExhaustedError, MissingError, UpgradeNeeded
 from mesh.security.identity import create_identity
 from scheduler.agent.assignments import plan_in

@@ -12,10 +12,10 @@ import trio
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import SecretRecord
-from daemon.cdn import directory
-from daemon.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
-from daemon.cdn.settings import CdnSettings, Settings, encode
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
+from daemon.files.cdn import directory
+from daemon.files.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
+from daemon.files.cdn.settings import CdnSettings, Settings, encode
 from mesh.errors import NoQuorumError, UpgradeNeeded
 from mesh.http.asgi import asgi_handler
 from storage.s3.app import S3App

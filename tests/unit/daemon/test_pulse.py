@@ -6,7 +6,7 @@ from math import inf
 
 import trio
 
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 
 
 async def test_a_loop_that_beats_until_another_task_has_run_lets_that_task_run():

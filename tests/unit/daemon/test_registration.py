@@ -16,10 +16,10 @@ from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.log.log_store import LogStore
+from daemon.base.changes import Pulse
 from daemon.cluster.registration import Registration
 from daemon.cluster.rejoin import SelfPortrait
 from daemon.config.home import Home
-from daemon.telemetry.changes import Pulse
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from daemon.keeper.notices import DAY_MS, rotation_warnings
-from daemon.remotes import child, login, management
-from daemon.remotes.login import RemoteLogin
+from daemon.files.remotes import child, login, management
+from daemon.files.remotes.login import RemoteLogin
+from daemon.providers.keeper.notices import DAY_MS, rotation_warnings
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UpgradeNeeded
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import Metadata, create_header, encrypt_entry

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.telemetry.replica_events import MemoryKills
+from daemon.monitoring.events.replica_events import MemoryKills
 from gossip.record import ReplicaHealth
 from scheduler.agent.diagnosis import children_out_of_memory
 from scheduler.manifest.manifest import Manifest

@@ -16,8 +16,8 @@ from daemon.config.config import load_config, split_address
 from daemon.config.home import Home
 from daemon.config.listeners import TRIES, Listeners, keep_addresses, open_listeners
 from daemon.documents.status import Addresses
-from daemon.s3.keys import KEY_ID, new_key
-from daemon.s3.variables import bucket_variables
+from daemon.files.s3.keys import KEY_ID, new_key
+from daemon.files.s3.variables import bucket_variables
 from mesh.errors import FailedError, UsageError
 from scheduler.manifest.manifest import BUCKET_VARIABLES
 from tests.unit.daemon.test_loaded import AT_START, loaded_by
@@ -116,4 +116,4 @@ def test_an_app_gets_a_local_endpoint_and_a_public_one_if_there_is_one(tmp_path:
 
 
 def test_a_fresh_node_has_not_imported_the_s3_application() -> None:
-    assert not loaded_by(AT_START) & {"storage.s3.app", "daemon.s3.port", "daemon.s3.keys"}
+    assert not loaded_by(AT_START) & {"storage.s3.app", "daemon.files.s3.port", "daemon.files.s3.keys"}

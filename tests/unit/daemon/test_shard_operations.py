@@ -12,9 +12,9 @@ from unittest.mock import AsyncMock, Mock
 import msgpack
 import pytest
 
-from daemon.shards import operations
-from daemon.shards.cluster import Cluster
-from daemon.shards.operations import forget, overview, pin
+from daemon.sql.shards import operations
+from daemon.sql.shards.cluster import Cluster
+from daemon.sql.shards.operations import forget, overview, pin
 from mesh.errors import MissingError, RefusedError, UnreachableError
 from query.shards.keys import named_shard
 from query.shards.messages import Poll, Report, Sizes

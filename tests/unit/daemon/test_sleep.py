@@ -8,8 +8,8 @@ from math import inf
 import pytest
 
 from consensus.ledger.ledger_sleep import Phase, SleepRecord, for_sleep
-from daemon.sleep.idleness import CALL_EVERY_S, CALL_S, Idleness, Usage
-from daemon.sleep.waker import RELAY_AFTER_S, SLEEP_EVERY_S, SLEEPS_BURST, RelayNeed
+from daemon.edge.sleep.idleness import CALL_EVERY_S, CALL_S, Idleness, Usage
+from daemon.edge.sleep.waker import RELAY_AFTER_S, SLEEP_EVERY_S, SLEEPS_BURST, RelayNeed
 from mesh.names import NodeId
 from tests.sim.sleeping_node import BOX, IDLE_S, PROVIDER_IDLE_S, START_S, WAKE_S, Container, Home
 from tests.unit.consensus.test_ledger_sleep import with_box

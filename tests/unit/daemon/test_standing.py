@@ -14,8 +14,8 @@ from consensus.ledger.ledger_entries import RegisterBoot
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.proposals.outcomes import Quorum
+from daemon.base.changes import Pulse
 from daemon.cluster.fencing import Standing, StartOver, beside_another, register
-from daemon.telemetry.changes import Pulse
 from mesh.errors import ExhaustedError, FencedError, FreecloudError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member

@@ -10,8 +10,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.proposals.outcomes import Quorum
+from daemon.base.changes import Pulse
 from daemon.cluster.handover import HandedOver, Succession
-from daemon.telemetry.changes import Pulse
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers

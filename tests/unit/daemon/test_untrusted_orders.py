@@ -10,10 +10,10 @@ import msgpack
 import pytest
 
 from consensus.ledger.records import ReleaseState
-from daemon.untrusted.held_orders import HeldOrders
-from daemon.untrusted.order_contents import orders_for
-from daemon.untrusted.orders import ORDERS, Orders, OrdersVersion, PublicApp
-from daemon.untrusted.remote_apps import FETCHES_MAX, RemoteApps
+from daemon.edge.untrusted.held_orders import HeldOrders
+from daemon.edge.untrusted.order_contents import orders_for
+from daemon.edge.untrusted.orders import ORDERS, Orders, OrdersVersion, PublicApp
+from daemon.edge.untrusted.remote_apps import FETCHES_MAX, RemoteApps
 from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle

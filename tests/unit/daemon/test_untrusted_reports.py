@@ -12,12 +12,12 @@ import pytest
 import trio
 
 from consensus.ledger.leader_duties import Seen, Sight
+from daemon.base.changes import Pulse
 from daemon.cluster.views import HOSTED_GRACE_S, MemberViews
-from daemon.telemetry.changes import Pulse
-from daemon.untrusted.following import REPORT_EVERY_S, REPORTS_BURST, Follower
-from daemon.untrusted.order_sender import OrderSender
-from daemon.untrusted.orders import OFFER_ORDERS, OrdersVersion
-from daemon.untrusted.reports import AWAY_S, HOLD_S, SUSPECT_S, Liveness, Presence, check_report, record_of
+from daemon.edge.untrusted.following import REPORT_EVERY_S, REPORTS_BURST, Follower
+from daemon.edge.untrusted.order_sender import OrderSender
+from daemon.edge.untrusted.orders import OFFER_ORDERS, OrdersVersion
+from daemon.edge.untrusted.reports import AWAY_S, HOLD_S, SUSPECT_S, Liveness, Presence, check_report, record_of
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.errors import ProtocolError, RefusedError, UnavailableError, UnreachableError

@@ -7,8 +7,8 @@ from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Assignment, HostedNode, Release, ReleaseState, SecretRecord
-from daemon.untrusted.orders import OrdersVersion
-from daemon.untrusted.reports import Presence, Report
+from daemon.edge.untrusted.orders import OrdersVersion
+from daemon.edge.untrusted.reports import Presence, Report
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, encode_manifest

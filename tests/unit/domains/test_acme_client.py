@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from daemon.domains.issuer import PROGRAM
+from daemon.apps.domains.issuer import PROGRAM
 from tests.e2e.pebble import write_certificate
 
 pytestmark = pytest.mark.slow

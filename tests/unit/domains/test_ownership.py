@@ -8,7 +8,7 @@ from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, 
 from consensus.ledger.ledger_entries import PutRelease, RemoveApp, SetApp
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Release, ReleaseState
-from daemon.domains.ownership import custom_domains, public_names, reconcile_records
+from daemon.apps.domains.ownership import custom_domains, public_names, reconcile_records
 from mesh.names import NodeId
 from scheduler.manifest.manifest import encode_manifest
 from scheduler.manifest.manifest_reader import parse

@@ -21,7 +21,7 @@ from consensus.ledger.ledger_domains import (
 )
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context
-from daemon.domains.renewal import (
+from daemon.apps.domains.renewal import (
     ATTEMPT_MS,
     CERTIFICATES_MAX,
     HOUR_MS,

@@ -80,4 +80,4 @@ def test_a_privileged_port_that_is_denied_is_explained(tmp_path: Path, monkeypat
 
 @pytest.mark.slow
 def test_the_daemon_does_not_import_the_acme_library() -> None:
-    assert not loaded_by(f"{AT_START}, daemon.domains.issuer") & {"acme", "josepy", "OpenSSL", "requests"}
+    assert not loaded_by(f"{AT_START}, daemon.apps.domains.issuer") & {"acme", "josepy", "OpenSSL", "requests"}

@@ -8,9 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from daemon.export.items import LogLine
-from daemon.export.sinks import elastic
-from daemon.export.sinks.base import Delivery, Target
+from daemon.monitoring.export.items import LogLine
+from daemon.monitoring.export.sinks import elastic
+from daemon.monitoring.export.sinks.base import Delivery, Target
 from mesh.errors import UsageError
 from tests.e2e.http_double import Response
 from tests.e2e.opensearch import BulkDouble

@@ -15,17 +15,17 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from daemon.api.clock import wall_ms
+from daemon.base.changes import Pulse
+from daemon.base.clock import wall_ms
 from daemon.config.home import Home
-from daemon.export import accounts, process
-from daemon.export.destinations import Destination
-from daemon.export.exporter import Exporter
-from daemon.export.items import Notice, Span
-from daemon.export.management import destination_of
-from daemon.export.service import RECORD
-from daemon.export.store import DestinationStore
-from daemon.telemetry.changes import Pulse
-from daemon.telemetry.events import EventLog
+from daemon.monitoring.events.events import EventLog
+from daemon.monitoring.export import accounts, process
+from daemon.monitoring.export.destinations import Destination
+from daemon.monitoring.export.exporter import Exporter
+from daemon.monitoring.export.items import Notice, Span
+from daemon.monitoring.export.management import destination_of
+from daemon.monitoring.export.service import RECORD
+from daemon.monitoring.export.store import DestinationStore
 from tests.e2e.exporting import export_process
 from tests.e2e.http_double import Response
 from tests.e2e.otlp import OtlpDouble

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from daemon.export.sinks import http
-from daemon.export.sinks.base import Target
-from daemon.export.sinks.http import RESPONSE_BYTES_MAX, RETRY_AFTER_MAX_S, Poster, Reply, check_http_target
+from daemon.monitoring.export.sinks import http
+from daemon.monitoring.export.sinks.base import Target
+from daemon.monitoring.export.sinks.http import RESPONSE_BYTES_MAX, RETRY_AFTER_MAX_S, Poster, Reply, check_http_target
 from mesh.errors import UsageError
 from tests.e2e.certificates import Authority
 from tests.e2e.http_double import HttpDouble, Response

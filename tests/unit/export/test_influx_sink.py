@@ -9,10 +9,10 @@ from math import nan
 
 import pytest
 
-from daemon.export.items import Point, PointKind
-from daemon.export.sinks import influx
-from daemon.export.sinks.base import Delivery, Target
-from daemon.export.sinks.http import Reply
+from daemon.monitoring.export.items import Point, PointKind
+from daemon.monitoring.export.sinks import influx
+from daemon.monitoring.export.sinks.base import Delivery, Target
+from daemon.monitoring.export.sinks.http import Reply
 from mesh.errors import UsageError
 from tests.e2e.http_double import Response
 from tests.e2e.influx import InfluxDouble, Row

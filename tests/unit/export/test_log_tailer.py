@@ -13,8 +13,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from daemon.export.items import LogLine
-from daemon.export.logs import READ_BYTES_MAX, LogTailer
+from daemon.monitoring.export.items import LogLine
+from daemon.monitoring.export.logs import READ_BYTES_MAX, LogTailer
 from scheduler.runtimes.logs import LOG_FILES, LOG_LINE_BYTES_MAX, log_path, prune_logs
 from scheduler.runtimes.shim_log import RotatedLog
 from tests.tiers import sized

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from daemon.export.items import Notice
-from daemon.export.sinks import alertmanager, slack, webhook
-from daemon.export.sinks.base import Delivery, Target
+from daemon.monitoring.export.items import Notice
+from daemon.monitoring.export.sinks import alertmanager, slack, webhook
+from daemon.monitoring.export.sinks.base import Delivery, Target
 from mesh.errors import UsageError
 from tests.e2e.alertmanager import alertmanager as running_alertmanager
 from tests.e2e.alertmanager import needs_alertmanager

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from daemon.export.items import LogLine, Point, PointKind, Span
-from daemon.export.sinks import otlp
-from daemon.export.sinks.base import Delivery, Target
+from daemon.monitoring.export.items import LogLine, Point, PointKind, Span
+from daemon.monitoring.export.sinks import otlp
+from daemon.monitoring.export.sinks.base import Delivery, Target
 from mesh.errors import UsageError
 from tests.e2e.http_double import Response
 from tests.e2e.otlp import OtlpDouble, failure

@@ -7,10 +7,18 @@ from math import inf
 
 import pytest
 
-from daemon.export.accounts import FAILING_S, REASONS, RECENT_S, Account, Progress
-from daemon.export.lanes import deliver
-from daemon.export.send_queue import AGE_MAX_S, BATCH_BYTES_MAX, BYTES_MAX, ITEMS_MAX, LINGER_S, PROBE_S, SendQueue
-from daemon.export.sinks.base import Delivery
+from daemon.monitoring.export.accounts import FAILING_S, REASONS, RECENT_S, Account, Progress
+from daemon.monitoring.export.lanes import deliver
+from daemon.monitoring.export.send_queue import (
+    AGE_MAX_S,
+    BATCH_BYTES_MAX,
+    BYTES_MAX,
+    ITEMS_MAX,
+    LINGER_S,
+    PROBE_S,
+    SendQueue,
+)
+from daemon.monitoring.export.sinks.base import Delivery
 from tests.tiers import sized
 
 

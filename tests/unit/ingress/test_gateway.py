@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.gateway.endpoints import JOINS_PER_ADDRESS, GatewayEndpoints
+from daemon.edge.gateway.endpoints import JOINS_PER_ADDRESS, GatewayEndpoints
 from mesh.errors import ExhaustedError
 from mesh.http.exchange import Exchange
 from mesh.http.limits import GatewayMode, HttpLimits
@@ -251,7 +251,7 @@ async def test_stalled_handshakes_from_a_shared_address_keep_no_member_out(tmp_p
 
 
 async def test_one_address_has_a_limited_number_of_joins_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("daemon.gateway.endpoints.JOIN_TURN_S", 0.1)
+    monkeypatch.setattr("daemon.edge.gateway.endpoints.JOIN_TURN_S", 0.1)
     async with gateway_of(tmp_path) as gateway, AsyncExitStack() as stalled:
         await gateway.link()
         member = gateway.member.id

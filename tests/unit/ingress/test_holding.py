@@ -12,7 +12,7 @@ import pytest
 import trio
 import trio.testing
 
-from daemon.gateway.demand_reports import REQUESTS_MAX, DemandReport, count_report, report_of
+from daemon.edge.gateway.demand_reports import REQUESTS_MAX, DemandReport, count_report, report_of
 from gossip.record import ReplicaHealth
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown, UnavailableError, UnreachableError
 from mesh.http.exchange import Exchange

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from daemon.metrics import history
-from daemon.metrics.downsample import downsample
-from daemon.metrics.fields import SECONDS, Key, node_key
-from daemon.metrics.history import FILES_MAX, HOUR_S, HistoryWriter, read_rows
-from daemon.metrics.messages import Selection
-from daemon.metrics.query import time_axis
+from daemon.monitoring.metrics import history
+from daemon.monitoring.metrics.downsample import downsample
+from daemon.monitoring.metrics.fields import SECONDS, Key, node_key
+from daemon.monitoring.metrics.history import FILES_MAX, HOUR_S, HistoryWriter, read_rows
+from daemon.monitoring.metrics.messages import Selection
+from daemon.monitoring.metrics.query import time_axis
 from tests.tiers import sized
 
 START = 1_767_225_600

@@ -12,10 +12,10 @@ import pytest
 import trio
 
 from daemon.documents.metrics import Metrics
-from daemon.metrics import cluster
-from daemon.metrics.fields import SECONDS, Values, node_key
-from daemon.metrics.query import parse_query
-from daemon.metrics.recorder import Recorder
+from daemon.monitoring.metrics import cluster
+from daemon.monitoring.metrics.fields import SECONDS, Values, node_key
+from daemon.monitoring.metrics.query import parse_query
+from daemon.monitoring.metrics.recorder import Recorder
 from mesh.errors import RefusedError
 
 pytestmark = pytest.mark.autojump

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from daemon.metrics.downsample import downsample
-from daemon.metrics.families import FAMILIES, HISTOGRAM
-from daemon.metrics.fields import SECONDS, USAGE_SECONDS, Values, interval, node_key
-from daemon.metrics.messages import STEPS_MAX, Selection, TooManySeries
-from daemon.metrics.query import NAMES, Query, parse_query, time_axis
-from daemon.metrics.series import FIELDS, Combiner
+from daemon.monitoring.metrics.downsample import downsample
+from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM
+from daemon.monitoring.metrics.fields import SECONDS, USAGE_SECONDS, Values, interval, node_key
+from daemon.monitoring.metrics.messages import STEPS_MAX, Selection, TooManySeries
+from daemon.monitoring.metrics.query import NAMES, Query, parse_query, time_axis
+from daemon.monitoring.metrics.series import FIELDS, Combiner
 from mesh.errors import UsageError
 
 CLOCKS = {node_key(SECONDS): 10, node_key(USAGE_SECONDS): 10}

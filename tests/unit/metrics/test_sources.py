@@ -8,7 +8,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from daemon.metrics.collector import CpuMeter
+from daemon.monitoring.metrics.collector import CpuMeter
 from query.channel.lease import Lease, new_page
 from query.channel.statement_counts import ROLES_MAX, StatementCounts
 from scheduler.ingress.accounts import Accounts, End, RequestRecord

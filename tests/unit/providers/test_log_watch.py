@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from daemon.base.children import environment_of
-from daemon.keeper.log_watch import BACKOFF_S_MAX, OFFLINE_S_MAX, POLL_S, Watch
-from daemon.sleep import WAKE_LINE
+from daemon.edge.sleep import WAKE_LINE
+from daemon.providers.keeper.log_watch import BACKOFF_S_MAX, OFFLINE_S_MAX, POLL_S, Watch
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from scheduler.providers.adapter import LogLine
 

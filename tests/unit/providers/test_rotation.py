@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from daemon.keeper.notices import due_ms, rotation_warnings
 from daemon.providers import rotation as workflow
+from daemon.providers.keeper.notices import due_ms, rotation_warnings
 from daemon.providers.login import log_in_with_token, open_session
 from daemon.providers.login_end import log_out
 from daemon.providers.vault import create_vault, open_as_keeper

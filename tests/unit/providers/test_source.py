@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.hosted import UNKNOWN_URL
+from daemon.edge.hosted import UNKNOWN_URL
 from daemon.providers.source import Source, given_source, https_url, source_of_checkout, source_of_install
 from mesh.errors import UsageError
 from tests.unit.daemon.test_hosted_start import START

@@ -19,7 +19,7 @@ from daemon.api import vault as routes
 from daemon.api.auth import OWNER, Principal
 from daemon.api.body import parse
 from daemon.client import Client
-from daemon.keeper.service import Keeper
+from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
 from mesh.errors import Kind, rebuild
 from mesh.names import node_id_of

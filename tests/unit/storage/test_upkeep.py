@@ -16,7 +16,7 @@ from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES
 from consensus.log.disk import NoSpace
-from daemon.telemetry.changes import Pulse
+from daemon.base.changes import Pulse
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId

@@ -1,0 +1,1 @@
+"""App features above the scheduler: autoscaling, domains and certificates, and the detection of projects."""

@@ -1,0 +1,79 @@
+"""The autoscaler's view of an app, for `apps show` and `apps why`."""
+
+from __future__ import annotations
+
+from daemon.api.views import autoscale_settings
+from daemon.apps.autoscaling.messages import ReadStatus, StatusReply, call_leader
+from daemon.base.clock import when
+from daemon.documents.apps import AppReasons, Autoscaler
+from daemon.services import Services
+from mesh.errors import FreecloudError
+from scheduler.autoscaling.signals import Reading, Signal, describe, show_cooldown
+from scheduler.manifest.manifest import Manifest, show_size
+
+STATUS_S = 1.0
+
+
+async def read_autoscaler(services: Services, app: str) -> Autoscaler:
+    """Return the recorded changes of an app, with the leader's current signals if it responds."""
+    return _document(services, app, await _read_status(services, app))
+
+
+async def explain(services: Services, app: str, manifest: Manifest, lines: list[str]) -> AppReasons:
+    """Add the settings, the signals and each change to the explanation of an autoscaled app."""
+    settings = manifest.autoscale
+    assert settings is not None
+    status = await _read_status(services, app)
+    document = _document(services, app, status)
+    added = [
+        f"{settings.min} to {settings.max} replicas, cooldown {show_cooldown(settings)}",
+        *(_signal_line(reading, manifest) for reading in status.readings),
+        *status.notes,
+        *(f"{each['at']} {each['before']} to {each['after']}: {each['reason']}" for each in document["changes"]),
+    ]
+    return {
+        "lines": [*lines, *(f"autoscale: {line}" for line in added)],
+        "autoscale": autoscale_settings(settings),
+        "autoscaler": document,
+    }
+
+
+async def _read_status(services: Services, app: str) -> StatusReply:
+    leader = services.ledger.leader
+    if leader is None:
+        return StatusReply((), ("the number of replicas cannot change while the mesh has no leader",))
+    try:
+        return await call_leader(services.peers, leader, ReadStatus(app), StatusReply, STATUS_S)
+    except FreecloudError as error:
+        return StatusReply((), (f"cannot read the signals from the leader: {error.what}",))
+
+
+def _document(services: Services, app: str, status: StatusReply) -> Autoscaler:
+    return {
+        "signals": [
+            {
+                "name": each.signal.value,
+                "value": None if each.value is None else round(each.value, 2),
+                "target": each.target,
+                "replicas": each.replicas,
+            }
+            for each in status.readings
+        ],
+        "notes": list(status.notes),
+        "changes": [
+            {"at": when(each.time_ms), "before": each.before, "after": each.after, "reason": each.reason}
+            for each in reversed(services.ledger.state.autoscale.changes(app))
+        ],
+    }
+
+
+def _signal_line(reading: Reading, manifest: Manifest) -> str:
+    text = describe(reading)
+    if reading.replicas is None:
+        return text
+    base = {
+        Signal.REQUESTS: "",
+        Signal.CPU: f", where 100% is {manifest.resources.cpu:g} CPU",
+        Signal.MEMORY: f", where 100% is {show_size(manifest.resources.memory_bytes)}",
+    }
+    return f"{text}{base[reading.signal]}; recommends {reading.replicas} replica{'s' * (reading.replicas != 1)}"

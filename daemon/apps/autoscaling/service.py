@@ -1,0 +1,65 @@
+"""The part of autoscaling that every trusted node loads. It loads the rest when an app first autoscales."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError, MissingError
+from mesh.names import Role
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.versioned import Codec
+from scheduler.manifest.manifest import Autoscaling, decode_manifest
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+    from daemon.apps.autoscaling.loops import Leader
+    from daemon.services import Services
+
+ENVELOPE = Codec()
+
+
+@ENVELOPE.message("autoscale.envelope")
+@dataclass(frozen=True, slots=True)
+class Envelope:
+    """An encoded message of `daemon.apps.autoscaling.messages`, which a node without autoscaled apps need not load."""
+
+    payload: bytes
+
+
+CALL_LEADER = Method("autoscale.call", Envelope, Envelope, ENVELOPE, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+
+
+class AutoscalingService:
+    def __init__(self, server: RpcServer) -> None:
+        self._leader: Leader | None = None
+        server.register(CALL_LEADER, self._serve)
+
+    async def run(self, services: Services) -> None:
+        await wait_for_apps(services)
+        from daemon.apps.autoscaling.loops import Leader, run_loops
+
+        self._leader = Leader(services)
+        await run_loops(services, self._leader)
+
+    async def _serve(self, caller: Caller, request: Envelope) -> Envelope:
+        if self._leader is None:
+            raise MissingError("this node knows no app that autoscales")
+        return Envelope(self._leader.serve(caller.node_id, request.payload))
+
+
+async def wait_for_apps(services: Services) -> dict[str, Autoscaling]:
+    """Return the settings of the autoscaled apps, as soon as there is one."""
+    while not (apps := autoscaled_apps(services.ledger.state)):
+        await services.pulse.wait_after(services.pulse.count)
+    return apps
+
+
+def autoscaled_apps(state: LedgerState) -> dict[str, Autoscaling]:
+    found, releases = {}, state.releases
+    for name, app in state.apps.items():
+        with suppress(FreecloudError):  # the reconciler reports a release that this version cannot read
+            if (settings := decode_manifest(releases[name, app.current].manifest).autoscale) is not None:
+                found[name] = settings
+    return found

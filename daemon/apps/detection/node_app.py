@@ -1,0 +1,175 @@
+"""Detection of Node.js projects: servers, and front ends whose build produces static files."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+from typing import Any, NamedTuple
+
+from daemon.apps.detection.project import Draft, Project, mistake
+
+LOOKED_FOR = "a `start` script or `main` file in package.json, server.js, index.js and app.js"
+
+MAIN_FILES = tuple(
+    f"{folder}{stem}.{suffix}"
+    for folder in ("", "src/")
+    for stem in ("server", "index", "app")
+    for suffix in ("js", "mjs", "cjs")
+)
+SERVERS = {"next": "Next.js", "nuxt": "Nuxt", "@nestjs/core": "NestJS", "express": "Express", "fastify": "Fastify"}
+SERVERS |= {"koa": "Koa", "hono": "Hono", "@hapi/hapi": "hapi"}
+DRIVERS = ("pg", "postgres", "pg-promise")
+
+_DEVELOPMENT_SERVER = re.compile(
+    r"\b(vite|react-scripts|craco|vue-cli-service|ng serve|parcel|astro|webpack(-dev-server| serve)|docusaurus|"
+    r"gatsby|eleventy|npm run (dev|serve|preview))(\s|$)"
+)
+_PATH = re.compile(r"\w[\w.@-]*(/\w[\w.@-]*)*", re.ASCII)
+
+
+class Builder(NamedTuple):
+    """A tool whose build is a folder of static files."""
+
+    title: str
+    root: str
+    spa: bool
+
+
+BUILDERS = {
+    "@sveltejs/adapter-static": Builder("SvelteKit", "build", False),
+    "astro": Builder("Astro", "dist", False),
+    "@docusaurus/core": Builder("Docusaurus", "build", False),
+    "gatsby": Builder("Gatsby", "public", False),
+    "@11ty/eleventy": Builder("Eleventy", "_site", False),
+    "@angular/cli": Builder("Angular", "dist", True),
+    "react-scripts": Builder("Create React App", "build", True),
+    "@vue/cli-service": Builder("Vue CLI", "dist", True),
+    "vite": Builder("Vite", "dist", True),
+    "parcel": Builder("Parcel", "dist", True),
+}
+"""By package; those that are built on Vite come before it."""
+
+RENDERERS = {
+    "@sveltejs/adapter-node": "HOST=127.0.0.1 node build",
+    "@astrojs/node": "HOST=127.0.0.1 node dist/server/entry.mjs",
+    "nuxt": "HOST=127.0.0.1 node .output/server/index.mjs",
+}
+"""Packages whose build is a server, with the command that starts it."""
+
+
+class Package(NamedTuple):
+    """The parts of package.json that matter here."""
+
+    scripts: dict[str, str]
+    names: frozenset[str]  # of dependencies and devDependencies
+    main: str
+
+
+def detect_node(project: Project, draft: Draft) -> None:
+    """Fill in the draft for a project with a package.json. It gets no command if none is found."""
+    package = _read_package(project)
+    server = next((title for name, title in SERVERS.items() if name in package.names), "Node.js")
+    draft.summary = f"{'an' if server == 'Express' else 'a'} {server} app"
+    if package.names or "workspaces" in _parse_json(project, "package.json"):
+        draft.choose("install", "package.json", "it lists the Node.js packages")
+    if script := next((name for name in ("heroku-postbuild", "build") if name in package.scripts), ""):
+        draft.choose("build", f"npm run {script}", f"package.json has a {script} script")
+    if not draft.given_command:
+        _find_command(project, draft, package)
+    if "runtime" in draft.choices:
+        return
+    if server in ("Next.js", "Nuxt"):
+        draft.reserve("1Gi", f"{server} renders pages on the server", cpu="0.5", disk="2Gi")
+    else:
+        draft.reserve("512Mi", "enough for npm and a Node.js server")
+    if driver := next((name for name in DRIVERS if name in package.names), ""):
+        draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
+
+
+def _find_command(project: Project, draft: Draft, package: Package) -> None:
+    start, is_built = package.scripts.get("start", ""), "build" in draft.choices
+    renderer = next((name for name in RENDERERS if name in package.names), "")
+    builder = next((name for name in BUILDERS if name in package.names), "")
+    if builder == "vite" and ("@sveltejs/kit" in package.names or not _has_page(project)):
+        builder = ""
+    is_for_development = bool(is_built and (renderer or builder) and _DEVELOPMENT_SERVER.search(start))
+    main = posixpath.normpath(package.main) if _PATH.fullmatch(package.main.removeprefix("./")) else ""
+    file = project.first(main, f"{main}.js", *MAIN_FILES)
+    if "start:prod" in package.scripts:
+        draft.choose("command", "npm run start:prod", "package.json has a start:prod script")
+    elif start and not is_for_development:
+        draft.choose("command", "npm start", "package.json has a start script")
+        _check_port(project, draft, project.first(*(word.removeprefix("./") for word in start.split()[1:])), start)
+    elif renderer and is_built:
+        draft.choose("command", RENDERERS[renderer], f"the build of {renderer} is a server")
+    elif builder and is_built and not (file and package.names.intersection(SERVERS)):
+        title, _, spa = BUILDERS[builder]
+        draft.summary = f"a static site built by {title}"
+        root = _output_folder(project, builder, package)
+        draft.serve_files(root, f"{title} builds static files", spa=spa)
+    elif file and (not _has_page(project) or re.search(r"\.listen\(|\bserve\(", project.text(file))):
+        draft.choose("command", f"node {file}", "package.json has no start script, and this file exists")
+        _check_port(project, draft, file, "")
+
+
+def _has_page(project: Project) -> bool:
+    return bool(project.first("index.html", "src/index.html", "public/index.html"))
+
+
+def _check_port(project: Project, draft: Draft, file: str, script: str) -> None:
+    if file.endswith((".js", ".mjs", ".cjs", ".ts")) and "PORT" not in script:
+        text = project.text(file)
+        if re.search(r"\.listen\(\s*\d|\bport\s*[=:]\s*\d", text, re.IGNORECASE) and "process.env" not in text:
+            draft.warnings.append(f"{file} seems to listen on a fixed port; it must listen on process.env.PORT")
+
+
+def _output_folder(project: Project, builder: str, package: Package) -> str:
+    """Return the folder that the build writes, as far as the configuration shows it without being run."""
+    named = None
+    if builder == "@angular/cli":
+        named = _angular_output(project)
+    elif builder in ("vite", "astro"):
+        config = project.text(project.first(*(f"{builder}.config.{end}" for end in ("js", "ts", "mjs", "mts", "cjs"))))
+        config = re.sub(r"(?m)^[ \t]*+//.*", "", config)
+        flag = re.search(r"--outDir[ =]+(\S+)", package.scripts.get("build", ""))
+        key = re.search(r"""\boutDir\s*:\s*(?:(?:path\.)?resolve\(__dirname,\s*)?["'`]([^"'`\n]{1,200})""", config)
+        top = re.search(r"""^ {0,4}\t?root\s*:\s*["']([^"'\n]{1,200})""", config, re.MULTILINE)
+        found = flag or key
+        is_absolute = found is not None and "__dirname" in found[0]
+        named = posixpath.join(top[1] if top and not is_absolute else "", found[1] if found else "dist")
+    folder = posixpath.normpath(named or ".")
+    return folder if _PATH.fullmatch(folder) else BUILDERS[builder].root
+
+
+def _angular_output(project: Project) -> str | None:
+    for name, settings in _object(_parse_json(project, "angular.json").get("projects")).items():
+        build = _object(_object(_object(settings).get("architect")).get("build"))
+        path = _object(build.get("options")).get("outputPath", f"dist/{name}")
+        if build and isinstance(path, str):
+            return f"{path}/browser" if str(build.get("builder")).endswith(":application") else path
+    return None
+
+
+def _read_package(project: Project) -> Package:
+    document = _parse_json(project, "package.json")
+    scripts = {name: text for name, text in _object(document.get("scripts")).items() if text and isinstance(text, str)}
+    names = frozenset((*_object(document.get("dependencies")), *_object(document.get("devDependencies"))))
+    main = document.get("main")
+    return Package(scripts, names, main if isinstance(main, str) else "")
+
+
+def _parse_json(project: Project, path: str) -> dict[str, Any]:
+    try:
+        document = json.loads(project.text(path) if path in project.paths else "{}")
+    except json.JSONDecodeError as error:
+        raise mistake(path, error.lineno, f"invalid JSON: {error.msg}") from error
+    except (RecursionError, ValueError) as error:
+        raise mistake(path, 1, "invalid JSON: it is nested too deeply or has a number that is too long") from error
+    if not isinstance(document, dict):
+        raise mistake(path, 1, "expected a JSON object")
+    return document
+
+
+def _object(value: object) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,134 @@
+"""Certificates as sealed secrets, and the TLS contexts that serve them by SNI.
+
+A private key is in clear only in memory. The `ssl` module reads keys from a path, so it gets an anonymous memory file.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import ssl
+import sys
+from collections.abc import Container, Iterator, Mapping
+from contextlib import contextmanager
+from functools import cache, lru_cache
+
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.records import SecretRecord
+from daemon.apps.domains.renewal import Issued
+from daemon.secrets.sealed_secrets import SealedSecrets
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, MissingError
+from mesh.versioned import Codec
+
+logger = logging.getLogger(__name__)
+
+PREFIX = "tls:"
+ACCOUNT_KEY = "acme:account"
+"""The colon keeps these names out of `secrets list` and out of reach of manifests."""
+
+CONTEXTS_MAX = 64
+"""TLS contexts kept for the most recently used names."""
+
+STORED = Codec()
+
+
+@STORED.message("domains.certificate")
+@dataclass(frozen=True, slots=True)
+class StoredCertificate:
+    """The value of one secret. The key and its chain are replaced together."""
+
+    issued: Issued
+    pem: bytes
+
+
+@contextmanager
+def memory_file(content: bytes) -> Iterator[str]:
+    """Yield a path from which this process can read the content, without writing it to a disk."""
+    with os.fdopen(os.memfd_create("pem"), "wb") as file:
+        file.write(content)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}"
+
+
+class Certificates:
+    """This node's view of the mesh's certificates."""
+
+    def __init__(self, ledger: Ledger, sealed: SealedSecrets) -> None:
+        self._ledger = ledger
+        self._sealed = sealed
+        self._known: dict[SecretRecord, Issued] = {}
+        self._context_of = lru_cache(CONTEXTS_MAX)(self._load)
+        self.served: Container[str] | None = None
+        """The names whose certificates this node presents; None for all."""
+
+    def issued(self) -> Mapping[str, Issued]:
+        """Return the certificates that this node can decrypt, by name."""
+        known = {}
+        for name, record in self._ledger.state.secrets.items():
+            if name.startswith(PREFIX):
+                if record in self._known:
+                    known[record] = self._known[record]
+                elif stored := self._open(record):
+                    known[record] = stored.issued
+        self._known = known
+        return {record.name.removeprefix(PREFIX): issued for record, issued in known.items()}
+
+    def seal(self, name: str, certificate: StoredCertificate) -> SecretRecord:
+        return self._sealed.seal(PREFIX + name, STORED.encode(certificate))
+
+    def listener_context(self) -> ssl.SSLContext:
+        """Make the context of the HTTPS listener. It has no certificate until the client names a host."""
+        context = _server_context()
+        _ignore_undecodable_names()
+        context.sni_callback = self._select
+        return context
+
+    def _select(self, connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> int | None:
+        host = (name or "").lower().removesuffix(".")
+        record = self._ledger.state.secrets.get(PREFIX + host)
+        if record is None or (self.served is not None and host not in self.served):
+            return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
+        try:
+            connection.context = self._context_of(record)
+        except (MissingError, DamagedError, OSError) as error:
+            logger.warning("cannot load the certificate %s: %s", record.name, error)
+            return ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
+        return None
+
+    def _load(self, record: SecretRecord) -> ssl.SSLContext:
+        context = _server_context()
+        with memory_file(self._decrypt(record).pem) as path:
+            context.load_cert_chain(path)
+        return context
+
+    def _open(self, record: SecretRecord) -> StoredCertificate | None:
+        """Return None for a secret that cannot be decrypted here. The leader replaces one that it cannot decrypt."""
+        try:
+            return self._decrypt(record)
+        except (MissingError, DamagedError):
+            return None
+
+    def _decrypt(self, record: SecretRecord) -> StoredCertificate:
+        return STORED.decode(self._sealed.plain(record.name), StoredCertificate)
+
+
+@cache
+def _ignore_undecodable_names() -> None:
+    """Keep clients from filling the log: `ssl` refuses a server name that is not ASCII, and prints a traceback."""
+    report = sys.unraisablehook
+
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
+        if not (unraisable.exc_type is UnicodeDecodeError and isinstance(unraisable.object, bytes)):
+            report(unraisable)
+
+    sys.unraisablehook = hook
+
+
+def _server_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.options |= ssl.OP_NO_RENEGOTIATION
+    context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
+    context.set_alpn_protocols(["http/1.1"])
+    return context

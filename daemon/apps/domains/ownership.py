@@ -1,0 +1,109 @@
+"""Which app owns which host name, and the changes that make the domain records match the manifests. No I/O."""
+
+from __future__ import annotations
+
+from consensus.ledger.ledger_domains import (
+    DOMAINS_MAX,
+    AddDomain,
+    Change,
+    DropDomain,
+    NodeRecord,
+    NodeSettings,
+    SetNode,
+)
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import App, ReleaseState
+from daemon.edge.gateway.addresses import is_ip_address
+from mesh.names import NodeId
+from mesh.transports.address import parse_address
+from scheduler.manifest.domain_names import DOMAIN_CHARACTERS_MAX
+from scheduler.manifest.manifest import AppKind, Manifest, decode_manifest
+
+
+def live_manifests(state: LedgerState, app: App) -> list[Manifest]:
+    """Return the current release's manifest and, until that release is healthy, the one that it replaces."""
+    numbers = (app.current,) if app.state is ReleaseState.STABLE else (app.current, app.previous_stable)
+    releases = (state.releases.get((app.name, number)) for number in numbers)
+    return [decode_manifest(release.manifest) for release in releases if release is not None]
+
+
+def listed_domains(state: LedgerState, app: App) -> list[str]:
+    """Return the domains that the app's live manifests list, in their order."""
+    return list(dict.fromkeys(name for manifest in live_manifests(state, app) for name in manifest.domains))
+
+
+def serves_http(state: LedgerState, app: App) -> bool:
+    return any(manifest.kind is AppKind.WEB for manifest in live_manifests(state, app))
+
+
+def is_public(state: LedgerState, name: str) -> bool:
+    """Check whether an app of this name exists and gateways serve it."""
+    app = state.apps.get(name)
+    release = state.releases.get((name, app.current)) if app is not None else None
+    manifest = decode_manifest(release.manifest) if release is not None else None
+    return manifest is not None and manifest.public and manifest.kind is AppKind.WEB
+
+
+def custom_domains(state: LedgerState) -> dict[str, str]:
+    """Map each custom domain to its app, as the records will once the leader has reconciled them.
+
+    A recorded owner keeps a domain for as long as it wants it, even if another app's manifest lists it too.
+    """
+    listed = {name: listed_domains(state, app) for name, app in sorted(state.apps.items())}
+    owners = {
+        record.name: record.app
+        for record in state.domains.records.values()
+        if record.app in listed and (record.by_command or record.name in listed[record.app])
+    }
+    for app, names in listed.items():
+        for name in names:
+            if len(owners) < DOMAINS_MAX:
+                owners.setdefault(name, app)
+    return owners
+
+
+def node_records(state: LedgerState) -> list[NodeRecord]:
+    """Return the settings of the current members, the most recently changed first."""
+    if not state.domains.nodes:
+        return []
+    members = state.active_members()
+    records = (record for record in state.domains.nodes.values() if record.node_id in members)
+    return sorted(records, key=lambda record: -record.index)
+
+
+def wildcard_suffixes(state: LedgerState) -> list[str]:
+    """Return the suffixes that any member has configured. Every node serves all of them."""
+    return sorted({record.settings.suffix for record in node_records(state)} - {""})
+
+
+def public_names(state: LedgerState) -> dict[str, str]:
+    """Map the custom domains, and each web app's name under each wildcard suffix, to their apps."""
+    names = custom_domains(state)
+    for suffix in wildcard_suffixes(state):
+        for app in state.apps.values():
+            if len(name := f"{app.name}.{suffix}") <= DOMAIN_CHARACTERS_MAX and serves_http(state, app):
+                names.setdefault(name, app.name)
+    return names
+
+
+def gateway_hosts(state: LedgerState) -> dict[NodeId, str]:
+    """Return the hosts of the gateways that serve their HTTPS URL themselves, and so need a certificate for it."""
+    hosts = {}
+    for record in node_records(state):
+        for address in state.members[record.node_id].addresses if record.settings.https_port else ():
+            if address.startswith("wss://") and not is_ip_address(host := parse_address(address).host):
+                hosts[record.node_id] = host.removesuffix(".")
+    return hosts
+
+
+def reconcile_records(state: LedgerState) -> list[Change]:
+    """Return the changes that record new domains and drop those of removed apps, releases and members."""
+    owners, records = custom_domains(state), state.domains.records
+    changes: list[Change] = [
+        DropDomain(record.name, record.index) for record in records.values() if owners.get(record.name) != record.app
+    ]
+    for name, app in owners.items():
+        if name not in records or records[name].app != app:
+            changes.append(AddDomain(name, app, by_command=False))
+    current = {record.node_id for record in node_records(state)}
+    return changes + [SetNode(node_id, NodeSettings()) for node_id in state.domains.nodes if node_id not in current]

@@ -1,0 +1,163 @@
+"""Looks for missing members on the LAN by mDNS, in a child process that runs only while one is missing.
+
+A member is missing when it has no link and gossip does not see it alive. That holds for both sides of a separation, so
+both search. It includes members that have left, which may return and know only this node's old address.
+
+What is heard is only a hint for the dialler: the TLS handshake decides who is there.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+
+import trio
+
+from daemon.base.children import Message, spawn
+from daemon.cluster.discovery.announcements import NONCE_BYTES, announced_name, announcer_of, split_report
+from daemon.cluster.discovery.interfaces import Interface, ip_of, joined, list_interfaces
+from daemon.config.config import split_address
+from gossip.events import HeardAt, RecordChanged
+from gossip.members import MemberState
+from gossip.service import Gossip
+from mesh.backoff import Backoff
+from mesh.errors import FailedError
+from mesh.names import MeshId, NodeId
+from mesh.peers.peers import Peers
+
+PROGRAM = (sys.executable, "-P", "-m", "daemon.cluster.discovery.mdns_process")
+
+START_AFTER_S = 10.0
+"""A member that only restarts is back by then."""
+
+START_AFTER_MOVING_S = 2.0
+"""The wait of a node whose own address has changed, because the others' have likely changed too."""
+
+CHECK_S = 2.0
+RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
+INTERFACES_MAX = 8
+LINE_BYTES_MAX = 256
+READ_BYTES = 4096
+READ_PAUSE_S = 0.1
+"""After each read, so that a flood of announcements cannot occupy the daemon."""
+
+
+def lan_interfaces(listen: str, present: Sequence[Interface]) -> list[Interface]:
+    """Return the interfaces with a private address at which a node that listens on `listen` accepts links."""
+    ip = ip_of(listen)
+    matching = [
+        each
+        for each in present
+        if ip is not None and (each.address.ip == ip or (ip.is_unspecified and each.address.version == ip.version))
+    ]
+    return [each for each in matching if not each.address.ip.is_global][:INTERFACES_MAX]
+
+
+class LanDiscovery:
+    """Runs the child process and passes on what it hears.
+
+    Args:
+        listen: The address of the mesh port.
+        hint: Takes an address at which a member was heard.
+        has_moved: Tells whether the cluster state has another address for this node than its present one.
+        log: Adds an event.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        mesh_id: MeshId,
+        listen: str,
+        peers: Peers,
+        gossip: Gossip,
+        *,
+        hint: Callable[[NodeId, str], None],
+        has_moved: Callable[[], bool],
+        log: Callable[[str], object],
+    ) -> None:
+        self._me = me
+        self._mesh_id = mesh_id
+        self._listen = listen
+        self._peers = peers
+        self._gossip = gossip
+        self._hint = hint
+        self._has_moved = has_moved
+        self._log = log
+
+    async def run(self) -> None:
+        """Search whenever a member is missing."""
+        backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
+        while True:
+            await self._wait_until_missing()
+            try:
+                await self._search()
+                backoff.reset()
+            except (FailedError, OSError) as error:
+                retry_s = backoff.failed()
+                self._log(f"cannot search the LAN for missing nodes: {error}; retrying in {retry_s:.0f} s")
+                await trio.sleep(retry_s)
+
+    def _not_alive(self) -> list[NodeId]:
+        views = self._gossip.view().values()
+        return [view.node_id for view in views if view.state is not MemberState.ALIVE and view.node_id != self._me]
+
+    def _missing(self) -> set[NodeId]:
+        return set(self._not_alive()) - self._peers.linked()
+
+    async def _wait_until_missing(self) -> None:
+        """Return when a member has been missing for a while. Set no timer while all are alive."""
+        while True:
+            with self._gossip.watch() as events:
+                while not self._not_alive():
+                    while isinstance(await events.receive(), RecordChanged | HeardAt):
+                        pass
+            missing = self._missing()
+            await trio.sleep(START_AFTER_MOVING_S if self._has_moved() else START_AFTER_S)
+            if missing & self._missing():
+                return
+
+    async def _search(self) -> None:
+        """Run the child until no member is missing or the interfaces change."""
+        interfaces = lan_interfaces(self._listen, list_interfaces())
+        if not interfaces:
+            return
+        async with spawn(PROGRAM, "the mDNS process", stderr=subprocess.PIPE) as child:
+            assert child.process.stderr is not None
+            self._log(f"searching for missing nodes by mDNS on {', '.join(each.name for each in interfaces)}")
+            await child.send(self._announcements(interfaces))
+            if not await self._listen_to(child.pipes, interfaces):
+                errors = b""
+                with trio.move_on_after(CHECK_S):
+                    errors = bytes(await child.process.stderr.receive_some(READ_BYTES))
+                lines = errors.decode(errors="replace").strip().splitlines()
+                raise FailedError("the mDNS process ended", why=lines[-1][:LINE_BYTES_MAX] if lines else "")
+
+    async def _listen_to(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
+        """Take the child's lines for as long as it is needed. Return False if it ends before that."""
+        rest = b""
+        while self._missing() and lan_interfaces(self._listen, list_interfaces()) == interfaces:
+            with trio.move_on_after(CHECK_S):
+                while received := await output.receive_some(READ_BYTES):
+                    *lines, rest = (rest[:LINE_BYTES_MAX] + received).split(b"\n")
+                    for line in lines:
+                        self._take(line)
+                    await trio.sleep(READ_PAUSE_S)
+                return False
+        return True
+
+    def _announcements(self, interfaces: Sequence[Interface]) -> list[Message]:
+        port = split_address(self._listen)[1]
+        announcements = []
+        for interface in interfaces:
+            ip = interface.address.ip
+            name = announced_name(self._mesh_id, self._me, joined(ip, port), os.urandom(NONCE_BYTES))
+            announcements.append({"name": name, "interface": interface.name, "host": str(ip), "port": port})
+        return announcements
+
+    def _take(self, line: bytes) -> None:
+        name, address = split_report(line)
+        node_id = announcer_of(name, address, self._mesh_id, self._not_alive())
+        if node_id is not None:
+            self._hint(node_id, address)

@@ -1,0 +1,70 @@
+"""Keeps a service's daemon waiting for an address that appears late, such as that of a VPN or of Wi-Fi.
+
+The daemon cannot leave the retries to systemd, which does not restart it after a usage error and limits its starts.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+from collections.abc import Callable
+
+import trio
+
+from daemon.api.asgi import Receive, Scope, Send
+from daemon.api.problems import problem
+from daemon.config.config import WAIT_VARIABLE, Config
+from daemon.config.home import Home
+from daemon.config.listeners import AddressMissing, trio_listener, unix_listener
+from daemon.monitoring.events.ready import say
+from mesh.errors import HTTP_STATUS, UnavailableError
+from mesh.http.asgi import serve_asgi
+
+RETRY_S = 1.0
+
+
+def should_wait(config: Config) -> bool:
+    """Return whether a service manager runs this daemon. Units of earlier versions do not set the variable."""
+    if config.ready_descriptor is not None:
+        return False
+    if chosen := os.environ.get(WAIT_VARIABLE):
+        return chosen.lower() in ("1", "true", "yes", "on")
+    return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
+
+
+async def wait_for_address(home: Home, cause: AddressMissing, may_exist: Callable[[], bool]) -> None:
+    """Wait until `may_exist` returns True. Meanwhile every local request gets the cause as its error."""
+    error = UnavailableError(
+        "the daemon is waiting for its address",
+        why=f"{cause.what}: {cause.why}",
+        hint=f"bring up that network, or {cause.hint}",
+        code="daemon.no-address",
+    )
+
+    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await send({"type": "websocket.close"})
+            return
+        headers = [(b"content-type", b"application/problem+json")]
+        await send({"type": "http.response.start", "status": HTTP_STATUS[error.kind], "headers": headers})
+        await send({"type": "http.response.body", "body": json.dumps(problem(error)).encode()})
+
+    with unix_listener(home.socket) as listener:
+        say(str(error))
+        async with trio.open_nursery() as nursery:
+            await nursery.start(serve_asgi, answer, [trio_listener(listener)])
+            while True:
+                await trio.sleep(RETRY_S)
+                if await trio.to_thread.run_sync(may_exist):  # it may resolve a name
+                    break
+            nursery.cancel_scope.cancel()
+
+
+def can_bind(host: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, 0))
+    except OSError:
+        return False
+    return True

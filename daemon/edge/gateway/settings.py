@@ -1,0 +1,92 @@
+"""A gateway's ingress settings, and the notices that `freecloud up` prints about them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from daemon.config.config import Config, is_loopback, split_address
+from daemon.config.serving_limits import for_ingress
+from daemon.documents.status import Addresses
+from daemon.edge.gateway.addresses import is_ip_address
+from mesh.http.limits import GatewayMode
+from mesh.transports.address import URLS_LEVEL, link_address
+from scheduler.ingress.context import IngressConfig
+
+
+def is_behind_edge(config: Config, addresses: Addresses) -> bool:
+    """Check whether the public URL is HTTPS although the node serves none, so that a proxy must be in front of it."""
+    return config.network.public_url.startswith("https:") and "https" not in addresses
+
+
+def ingress_config(config: Config, addresses: Addresses) -> IngressConfig:
+    """Return the configuration of the node's ingress.
+
+    A hosted node's edge has no fixed address. Unless `trusted_proxies` is set, any private address counts as that edge.
+    """
+    ingress = for_ingress(config.limits, config.trusted_proxies)
+    if not config.network.public_url:
+        return ingress
+    mode = GatewayMode(is_behind_edge(config, addresses), config.hosted and not config.trusted_proxies)
+    return replace(ingress, http=replace(ingress.http, gateway=mode))
+
+
+def gateway_notices(config: Config, addresses: Addresses, feature_level: int | None = None) -> list[str]:
+    """Explain the public URL, and warn about settings that keep it from working.
+
+    Args:
+        feature_level: The mesh's, if this node knows it.
+    """
+    url = config.network.public_url
+    if not url:
+        return []
+    notices = [
+        f"this node is a gateway at {url}: other nodes join and connect there, and its ingress serves only apps with "
+        f"`public: true`, at {url}/apps/NAME/ and at their domains"
+    ]
+    if feature_level is not None and feature_level < URLS_LEVEL:
+        notices.append(
+            f"warning: other nodes cannot use {url} yet, because the mesh is at feature level {feature_level} and "
+            f"gateways need {URLS_LEVEL}; upgrade all nodes (see `freecloud nodes list`), and it takes effect by itself"
+        )
+    if not config.hosted:
+        notices += _route_notices(config, addresses)
+    if url.startswith("http:") and not is_loopback(link_address(url)):
+        notices.append(f"warning: requests to apps at {url} are not encrypted; links between nodes still are")
+    return notices
+
+
+def _route_notices(config: Config, addresses: Addresses) -> list[str]:
+    """Check how connections to the public URL reach the node's listener."""
+    url = config.network.public_url
+    host, port = split_address(link_address(url))
+    flag = "https" if url.startswith("https:") and "https" in addresses else "ingress"
+    listener = addresses["https"] if flag == "https" else addresses["ingress"]
+    others = {"mesh": addresses["mesh"], "API": addresses["http"], "SQL": addresses["sql"], "S3": addresses.get("s3")}
+    mistaken = [name for name, address in others.items() if address and split_address(address)[1] == port]
+    notices = []
+    if is_local := is_loopback(link_address(url)):
+        notices.append(f"warning: {url} is a loopback address, which other machines cannot reach")
+    if mistaken:
+        notices.append(f"warning: port {port} is this node's {mistaken[0]} port, but {url} must lead to {listener}")
+    elif is_behind_edge(config, addresses):
+        notices.append(
+            f"a proxy must accept {url} and forward it, with WebSocket upgrades, to http://{listener}"
+            + (", which only this machine can reach (see --ingress)" if is_loopback(listener) else "")
+        )
+        if not config.trusted_proxies:
+            notices.append(
+                "warning: all visitors have the proxy's address, for apps and for limits; "
+                "name the proxy with --trusted-proxies"
+            )
+    elif is_loopback(listener) and not is_local:
+        notices.append(
+            f"warning: only this machine can reach {listener}; "
+            f"use --{flag} 0.0.0.0:{port}, unless a proxy on this machine forwards {url} to it"
+        )
+    elif split_address(listener)[1] != port:
+        notices.append(f"warning: this node listens on {listener}, so port {port} of {host} must be forwarded to it")
+    if flag == "https" and is_ip_address(host):
+        notices.append(f"warning: --https gets no certificate for the IP address {host}; use a domain in --public-url")
+    elif flag == "https":
+        notices.append(f"{url} works once {host} has a certificate; `freecloud events` shows the order's outcome")
+    return notices

@@ -1,0 +1,49 @@
+"""The ingress of a trusted node. It is a gateway's if the node has a public URL, and serves untrusted gateways."""
+
+from __future__ import annotations
+
+import random
+from functools import partial
+
+from consensus.ledger.ledger import Ledger
+from daemon.config.config import Config
+from daemon.documents.status import Addresses
+from daemon.edge.gateway.demand_reports import REPORT_DEMAND, count_report
+from daemon.edge.gateway.endpoints import GatewayEndpoints
+from daemon.edge.gateway.settings import ingress_config, is_behind_edge
+from daemon.edge.gateway.urls import gateway_scheme
+from daemon.monitoring.events.headroom import Headroom
+from mesh.http.server import Shed
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
+from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.public_tunnels import register_public_tunnels
+from scheduler.ingress.upstreams import Upstreams
+
+
+def make_ingress(
+    config: Config,
+    addresses: Addresses,
+    upstreams: Upstreams,
+    *,
+    ledger: Ledger,
+    peers: Peers,
+    server: RpcServer,
+    headroom: Headroom,
+    shed: Shed,
+    rng: random.Random,
+) -> Ingress:
+    endpoints = GatewayEndpoints(peers, is_behind_edge=is_behind_edge(config, addresses))
+    gateway = endpoints.handle if config.network.public_url else None
+    settings = ingress_config(config, addresses)
+    ingress = Ingress(settings, upstreams, rng, shed, headroom.is_tight, gateway=gateway)
+    register_public_tunnels(server, ingress.serve_tunnel, lambda node_id: gateway_scheme(ledger.state, node_id))
+    server.register(REPORT_DEMAND, partial(count_report, ingress))
+    ingress.wake_app = partial(_wake_app, ledger)
+    return ingress
+
+
+async def _wake_app(ledger: Ledger, name: str) -> None:
+    from daemon.edge.sleep.app_waking import wake_app
+
+    await wake_app(ledger, name)

@@ -1,0 +1,44 @@
+"""The ways in which a running hosted node differs from other untrusted nodes."""
+
+from __future__ import annotations
+
+from daemon.config.home import Home, KeptNames
+from daemon.edge.hosted import LIST_FILE
+from daemon.edge.hosted.variables import decode_members
+from daemon.edge.untrusted.sponsoring import STARTED_WITH, AskStartedWith, StartedWith
+from daemon.monitoring.events.ready import say
+from mesh.rpc.server import Caller, RpcServer
+
+
+class Hosting:
+    """Reports the members that this start was given, and stops dialling when a newer start replaces it."""
+
+    def __init__(self, home: Home, server: RpcServer) -> None:
+        listed = decode_members("".join(KeptNames(home.root / LIST_FILE).read()))
+        self._started_with = StartedWith(tuple(member.node_id for member in listed.members))
+        self.is_replaced = self._was_asked = False
+        server.register(STARTED_WITH, self._answer)
+
+    def to_dial(self, addresses: tuple[str, ...]) -> tuple[str, ...]:
+        """Return a member's addresses, or none once this start was replaced."""
+        return () if self.is_replaced else addresses
+
+    def note_replaced(self) -> None:
+        """Stop dialling. The provider ends one of two overlapping starts, and would restart one that exits."""
+        if not self.is_replaced:
+            say("another start of this node has connected to the mesh; this one keeps running and stops dialling")
+        self.is_replaced = True
+
+    async def _answer(self, caller: Caller, request: AskStartedWith) -> StartedWith:
+        if not self._was_asked:
+            say("connected to the mesh")
+        self._was_asked = True
+        return self._started_with
+
+
+def start_notice(name: str) -> str:
+    """Return what a hosted node logs when it is ready."""
+    return (
+        f"this is hosted node {name}; it waits for a trusted node to connect to its public URL "
+        f"(if none does, run `freecloud nodes why {name}` on one)"
+    )

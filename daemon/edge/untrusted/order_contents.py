@@ -1,0 +1,75 @@
+"""Derives an untrusted node's orders from the ledger. No I/O, and the same result on every trusted node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Assignment, MemberStatus
+from daemon.apps.domains.ownership import public_names, wildcard_suffixes
+from daemon.edge.untrusted.orders import FAILED_APPS_LEVEL, Orders, PublicApp
+from mesh.errors import DamagedError
+from mesh.names import NodeId
+from scheduler.agent.assignments import plan_in
+from scheduler.manifest.app_secrets import is_batch
+from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Manifest, Stop, decode_manifest
+from scheduler.planning.eviction import has_only_failed
+from scheduler.planning.trust import may_run
+
+
+def permitted_replicas(state: LedgerState, node_id: NodeId) -> Iterator[tuple[Assignment, Manifest]]:
+    """Yield the replicas that are assigned to a member and whose own release allows that member."""
+    member = state.members.get(node_id)
+    if member is None or member.status is MemberStatus.REMOVED:
+        return
+    own = [each for each in state.assignments.values() if each.node == node_id]
+    for assignment in sorted(own, key=lambda each: each.index):
+        if (release := state.releases.get((assignment.app, assignment.release))) is not None:
+            manifest = decode_manifest(release.manifest)
+            if may_run(manifest, member, node_id in state.hosted):
+                yield assignment, manifest
+
+
+def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], bytes]) -> Orders:
+    """Return a node's orders. A secret that is not set or is damaged is left out, so only its replicas fail.
+
+    Raises:
+        MissingError: This node has no key for one of the secrets yet.
+    """
+    plans, private = [], []
+    for assignment, manifest in permitted_replicas(state, node_id):
+        plan = plan_in(state, assignment)
+        plans.append(plan if manifest.hosted and node_id in state.hosted else replace(plan, secrets=()))
+        if not manifest.public:
+            private.append(assignment.replica_id)
+    secrets = []
+    for name in sorted({name for plan in plans for name in plan.secrets if name in state.secrets or is_batch(name)}):
+        with suppress(DamagedError):
+            secrets.append((name, decrypt(name)))
+    public = _public_apps(state)
+    known = sorted({*(app.name for app in public), *(plan.app for plan in plans)} & state.apps.keys())
+    autoscaled = tuple(app for app in known if _current_manifest(state, app).autoscale is not None)
+    if (member := state.members.get(node_id)) is None or member.feature_level < AUTOSCALE_LEVEL:
+        autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
+    if member is None or member.feature_level < STOP_LEVEL:
+        plans = [replace(plan, stop=Stop()) for plan in plans]
+    failed = tuple(sorted({plan.app for plan in plans if has_only_failed(state.apps[plan.app])}))
+    if member is None or member.feature_level < FAILED_APPS_LEVEL:
+        failed = ()
+    return Orders(
+        tuple(plans), tuple(secrets), public, tuple(wildcard_suffixes(state)), tuple(private), autoscaled, failed
+    )
+
+
+def _current_manifest(state: LedgerState, app: str) -> Manifest:
+    return decode_manifest(state.releases[app, state.apps[app].current].manifest)
+
+
+def _public_apps(state: LedgerState) -> tuple[PublicApp, ...]:
+    domains: dict[str, list[str]] = {name: [] for name in sorted(state.apps) if _current_manifest(state, name).public}
+    for domain, owner in sorted(public_names(state).items()) if domains else ():
+        if owner in domains:
+            domains[owner].append(domain)
+    return tuple(PublicApp(name, tuple(names)) for name, names in domains.items())

@@ -1,0 +1,108 @@
+"""An untrusted node's own report, for the trusted nodes that wait for the next one."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from daemon.base.changes import Pulse
+from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_tell
+from daemon.edge.untrusted.orders import OrdersVersion
+from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Presence, Report
+from daemon.monitoring.metrics.node_usage import CpuUse
+from daemon.version import VERSION
+from gossip.record import ReplicaReport
+from mesh.rpc.server import Caller
+from scheduler.builds.programs import path_fingerprint, visible_programs
+from scheduler.runtimes.capacity import node_capacity, node_quota
+from scheduler.runtimes.sandbox import Rung
+
+SERIAL_BYTES = 8
+
+COALESCE_S = 0.02
+"""A starting replica changes several times in a row, and readers take only so many reports."""
+
+FAREWELL_S = 2.0
+
+
+class OwnReport:
+    """Builds the report when it is asked for. It has no task, and measures nothing while nobody asks.
+
+    Args:
+        changes: Beats when the orders or the replicas have changed.
+    """
+
+    def __init__(
+        self,
+        home: Path,
+        sandbox: str,
+        *,
+        takes_apps: bool,
+        changes: Pulse,
+        orders: Callable[[], OrdersVersion],
+        replicas: Callable[[], tuple[ReplicaReport, ...]],
+    ) -> None:
+        self._home = home
+        self._sandbox = sandbox
+        self._takes_apps = takes_apps
+        self._changes = changes
+        self._orders = orders
+        self._replicas = replicas
+        self._presence = Presence.RUNNING
+        self._cpu = CpuUse()
+        self._programs: tuple[str, ...] = ()
+        self._path_seen: tuple[int, ...] | None = None
+        self._last: Report | None = None
+        self._farewell_read = trio.Event()
+
+    async def answer(self, caller: Caller, request: AwaitReport) -> Report:
+        """Return the report once it differs from the one that the caller has, or after `HOLD_S`."""
+        wait, until = self._changes.reader(), trio.current_time() + HOLD_S
+        while True:
+            await self._find_programs()
+            report = self._current()
+            if report.serial != request.after or trio.current_time() >= until:
+                return report
+            if report.presence is not Presence.RUNNING:
+                self._farewell_read.set()
+            await wait(until)
+            await trio.sleep(COALESCE_S)
+
+    async def say_goodbye(self, presence: Presence, *, is_linked: bool) -> None:
+        """Report that the daemon is stopping, and wait briefly until a trusted node has read that."""
+        self._presence = presence
+        self._changes.beat()
+        with trio.move_on_after(FAREWELL_S if is_linked else 0.0):
+            await self._farewell_read.wait()
+            await trio.sleep(10 * COALESCE_S)  # for the other readers
+
+    async def _find_programs(self) -> None:
+        if (fingerprint := path_fingerprint()) != self._path_seen:
+            rung = Rung(self._sandbox.partition(",")[0])
+            self._programs = await trio.to_thread.run_sync(visible_programs, rung, self._home)
+            self._path_seen = fingerprint
+
+    def _current(self) -> Report:
+        last, quota = self._last, node_quota()
+        capacity = node_capacity(quota)
+        report = Report(
+            serial=last.serial if last else b"",
+            presence=self._presence,
+            orders=self._orders(),
+            program_version=VERSION,
+            cpus=capacity.cpus,
+            memory_bytes=capacity.memory_bytes,
+            disk_free_bytes=shutil.disk_usage(self._home).free // DISK_STEP_BYTES * DISK_STEP_BYTES,
+            load_percent=load_to_tell(self._cpu.load_percent(quota), last.load_percent if last else None),
+            takes_apps=self._takes_apps,
+            sandbox=self._sandbox,
+            programs=self._programs,
+            replicas=self._replicas()[:REPLICAS_MAX],
+        )
+        self._last = report if report == last else replace(report, serial=os.urandom(SERIAL_BYTES))
+        return self._last

@@ -1,0 +1,83 @@
+"""The part of public buckets and CDNs that every trusted node loads. It loads the rest on first use."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.link.priorities import Lane
+from mesh.names import Role
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.versioned import Codec
+
+if TYPE_CHECKING:
+    from daemon.files.cdn.directory import Directory
+    from daemon.files.cdn.purger import Purger
+    from daemon.services import Services
+
+PUBLIC_LEVEL = 19
+
+PREFIX = "public:"
+"""Followed by a bucket's id, the name of the secret with its settings. The colon keeps it from apps and the API."""
+
+CDN = Codec()
+
+
+@CDN.message("cdn.counts")
+@dataclass(frozen=True, slots=True)
+class Counts:
+    bucket_id: str
+    document: str = ""  # in the response: a JSON array of `PurgeCounts`
+
+
+COUNTS = Method("cdn.counts", Counts, Counts, CDN, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+
+
+class Cdn:
+    def __init__(self, server: RpcServer) -> None:
+        self._directory: Directory | None = None
+        self._purger: Purger | None = None
+        self._started = trio.Event()
+        server.register(COUNTS, self._counts)
+
+    async def run(self, services: Services) -> None:
+        self._services = services
+        self._started.set()
+        while not any(name.startswith(PREFIX) for name in services.ledger.state.secrets):
+            await services.pulse.wait_after(services.pulse.count)
+        self.purger()
+        await self.directory().run()
+
+    def directory(self) -> Directory:
+        if self._directory is None:
+            from daemon.files.cdn.directory import Directory
+
+            self._directory = Directory(self._services)
+        return self._directory
+
+    def purger(self) -> Purger:
+        if self._purger is None:
+            from daemon.files.cdn.purger import Purger
+
+            self._purger = Purger(self._services, self.directory())
+            self._services.files.indexes.on_change = self._purger.note_change
+        return self._purger
+
+    def access(self, bucket_id: str) -> tuple[bool, bool]:
+        """Return whether a bucket is public, and whether it is a website."""
+        has_record = PREFIX + bucket_id in self._services.ledger.state.secrets
+        settings = self.directory().by_id(bucket_id) if has_record else None
+        return (settings.is_public, settings.is_website) if settings else (False, False)
+
+    def is_exempt(self, address: str) -> bool:
+        """Check whether a client's address is listed as that of a CDN."""
+        return self._directory is not None and self._directory.is_exempt(address)
+
+    def warnings(self) -> list[str]:
+        return self._purger.warnings() if self._purger else []
+
+    async def _counts(self, caller: Caller, request: Counts) -> Counts:
+        await self._started.wait()
+        return Counts(request.bucket_id, self.purger().counts_as_json(request.bucket_id))

@@ -1,0 +1,113 @@
+"""Adding, changing and removing remotes, for the API."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any
+
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.ledger_vault import DeleteEntry, for_vault
+from daemon.api.string_maps import strings_of
+from daemon.base.clock import wall_ms
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.remotes import RemoteRemoved, RemoteSettings
+from daemon.files.remotes.records import Records, RemoteRecord, change_records, read_records
+from daemon.services import Services
+from mesh.errors import ConflictError, ExhaustedError, MissingError, UpgradeNeeded, UsageError
+from scheduler.providers.remote_entries import entry_of
+from storage.backends.settings import check_settings
+
+REMOTES_LEVEL = 19
+REMOTES_MAX = 8
+CAP_BYTES_MIN = 1_000_000
+SETTING_CHARS_MAX = 512
+NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
+
+
+async def add_remote(services: Services, request: dict[str, Any]) -> RemoteSettings:
+    """Add a remote whose credential is in the vault. With `dry_run`, only check the request and normalize it."""
+    name, ledger = request["name"], services.ledger
+    if not NAME.fullmatch(name):
+        why = "it must have 1 to 32 lowercase letters, digits and hyphens, and begin with a letter"
+        raise UsageError(f"invalid remote name {name[:40]!r}", why=why)
+    settings = check_settings(request["kind"], strings_of(request, "settings"))
+    if long := [key for key, value in settings.items() if len(value) > SETTING_CHARS_MAX]:
+        raise UsageError(f"invalid {long[0]}", why=f"it is longer than {SETTING_CHARS_MAX} characters")
+    _check_cap(request["cap_bytes"])
+    await ledger.read_barrier(deadline=change_deadline(services))
+    prefix = f"freecloud/{_mesh_id(ledger.state)}/"
+    record = RemoteRecord(name, request["kind"], settings, prefix, request["cap_bytes"], wall_ms())
+    _with(read_records(services), record)
+    if request.get("dry_run"):
+        return record.describe()
+    entry = ledger.state.vault.entries.get(record.entry)
+    if entry is None or not ledger.state.vault.keepers_of(entry):
+        why, hint = f"the vault has no entry {record.entry} with a keeper", "use `freecloud storage remote add`"
+        raise UsageError(f"cannot add remote {name}", why=why, hint=hint, code="remote.no-credential")
+    await change_records(services, lambda known: _with(known, record), deadline=change_deadline(services))
+    services.events.add("remote.added", f"remote {name} added ({settings['endpoint']})")
+    return record.describe()
+
+
+async def set_cap(services: Services, name: str, cap_bytes: int) -> RemoteSettings:
+    _check_cap(cap_bytes)
+    changed: list[RemoteRecord] = []
+
+    def with_cap(known: Records) -> Records:
+        changed.append(replace(_find(known, name), cap_bytes=cap_bytes))
+        return {**known, name: changed[-1]}
+
+    await change_records(services, with_cap, deadline=change_deadline(services))
+    return changed[-1].describe()
+
+
+async def remove_remote(services: Services, name: str, keep_credential: bool) -> RemoteRemoved:
+    """Remove a remote, and then its vault entry. An entry that an interrupted command left behind is removed too."""
+    ledger = services.ledger
+
+    def without_it(known: Records) -> Records:
+        _find(known, name)
+        return {other: record for other, record in known.items() if other != name}
+
+    await ledger.read_barrier(deadline=change_deadline(services))
+    if name in read_records(services) or entry_of(name) not in ledger.state.vault.entries:
+        index = await change_records(services, without_it, deadline=change_deadline(services))
+        services.events.add("remote.removed", f"remote {name} removed")
+        await services.remotes.manager().wait_stopped(name, index)
+    if not keep_credential and (entry := ledger.state.vault.entries.get(entry_of(name))):
+        await ledger.propose(for_vault(DeleteEntry(entry.name, entry.revision)), deadline=change_deadline(services))
+    return {"name": name, "deleted_chunks": None}
+
+
+def _with(known: Records, new: RemoteRecord) -> Records:
+    if new.name in known:
+        hint = f"choose another --name, or replace its credential with `freecloud storage remote rotate {new.name}`"
+        raise ConflictError(f"a remote named {new.name} already exists", hint=hint, code="remote.exists")
+    for other in known.values():
+        if all(other.settings[key] == new.settings[key] for key in ("endpoint", "bucket")):
+            raise ConflictError(f"remote {other.name} already uses this bucket", code="remote.exists")
+    if len(known) >= REMOTES_MAX:
+        raise ExhaustedError(f"the mesh has {REMOTES_MAX} remotes", hint="remove one first", code="limit.remotes")
+    return {**known, new.name: new}
+
+
+def _find(known: Records, name: str) -> RemoteRecord:
+    if name not in known:
+        raise MissingError(f"no remote {name[:40]!r}", hint="see `freecloud storage remote list`")
+    return known[name]
+
+
+def _check_cap(cap_bytes: int) -> None:
+    if cap_bytes < CAP_BYTES_MIN:
+        raise UsageError(f"invalid cap of {cap_bytes} bytes", why="it must be at least 1MB", hint="example: 5GB")
+
+
+def _mesh_id(state: LedgerState) -> str:
+    """Return the mesh's id, if all its trusted nodes know remotes."""
+    if state.mesh is not None and state.mesh.feature_level >= REMOTES_LEVEL:
+        return state.mesh.mesh_id
+    members = state.active_members().values()
+    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < REMOTES_LEVEL))
+    why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
+    raise UpgradeNeeded("cannot add a remote", why=why, hint="upgrade these nodes" if old else "try again")

@@ -1,0 +1,263 @@
+"""One node's part in all remotes: its work as a keeper, reads through other keepers, and their reports.
+
+The active keeper of a remote is the first one in its vault entry that is running. The others serve only reads. If
+two are active for a moment, they may copy a chunk twice, and each lists the remote again when it sees the other.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+from contextlib import suppress
+from dataclasses import replace
+from math import inf
+
+import trio
+
+from consensus.ledger.ledger_vault import VaultEntry
+from daemon.api.views import observed
+from daemon.documents.remotes import Remote, RemoteProgress
+from daemon.files.remotes.process import RemoteProcess
+from daemon.files.remotes.progress import progress_of, without_keeper
+from daemon.files.remotes.records import Records, RemoteRecord, read_records
+from daemon.files.remotes.service import FETCH, RECORD, REPORT, RemoteAnswer, RemoteRequest
+from daemon.files.remotes.source import MeshSource
+from daemon.services import Services
+from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
+from mesh.names import NodeId
+from scheduler.providers.remote_entries import entry_of
+from storage.chunks.chunks import name_of
+from storage.maintenance.remote_copies import RemoteCopies
+from storage.replication.replicator import Copies
+
+REPORT_S = 5.0
+REPORT_EVERY_S = 30.0
+"""Each node asks the active keepers this often, so that `status` can warn without waiting for them."""
+
+SETTLE_S = 0.2
+"""A busy mesh signals many changes a second."""
+
+
+class _Kept:
+    """A remote whose credential this node keeps. It is replaced when the credential or the keepers change."""
+
+    def __init__(self, services: Services, copies: Copies, record: RemoteRecord, entry: VaultEntry) -> None:
+        self.identity = _identity(record, entry)
+        job = {"job": "remote", "kind": record.kind, "settings": record.settings, "prefix": record.prefix}
+        job |= {"name": entry.name, "header": services.ledger.state.vault.header.hex(), "entry": entry.encrypted.hex()}
+        self._process = RemoteProcess(services, job)
+        self.copies = RemoteCopies(
+            self._process,
+            MeshSource(services, copies),
+            cap_bytes=record.cap_bytes,
+            sweep_after_s=services.config.limits.remote_sweep_after_s,
+            note=lambda kind, text: services.events.add(kind, f"remote {record.name}: {text}"),
+            rng=random.SystemRandom(),
+        )
+        self.ended = trio.Event()
+        self.scope = services.tasks.start("remote copies", self._run)
+        self._running: list[NodeId] = []
+        self._activated, self._working = trio.Event(), trio.CancelScope()
+
+    def set_keepers(self, running: list[NodeId], me: NodeId) -> None:
+        if set(running) - set(self._running) and self.copies.plan.is_listed:
+            self.copies.plan.doubt_inventory()
+        self._running = running
+        if running[0] == me:
+            self._activated.set()
+        elif self._activated.is_set():
+            self._working.cancel()
+            self._activated, self._working = trio.Event(), trio.CancelScope()
+
+    async def _run(self) -> None:
+        if self.ended.is_set():  # this is a restart
+            self.ended, self._working = trio.Event(), trio.CancelScope()
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._process.run)
+                while True:
+                    working = self._working
+                    await self._activated.wait()
+                    with working:
+                        await self.copies.run()
+        finally:
+            self.ended.set()
+
+
+class Manager:
+    def __init__(self, services: Services, copies: Copies) -> None:
+        self._services = services
+        self._copies = copies
+        self._me = services.identity.node_id
+        self._records: Records = {}
+        self._read_from: object = None
+        self._unreadable = ""
+        self._kept: dict[str, _Kept] = {}
+        self._ending: list[_Kept] = []
+        self._reports: dict[str, tuple[object, RemoteProgress]] = {}  # with the keeper and revision that each is of
+        self.refresh()
+        services.tasks.start("remote settings", self._follow)
+        services.tasks.start("remote reports", self._poll)
+
+    def refresh(self) -> None:
+        """Start and stop this node's work, to match the cluster state and the running keepers."""
+        state = self._services.ledger.state
+        if (secret := state.secrets.get(RECORD)) != self._read_from:
+            try:
+                self._records, self._read_from, self._unreadable = read_records(self._services), secret, ""
+            except (MissingError, DamagedError) as error:
+                self._unreadable = f"cannot read the list of remotes: {error}"
+        self._copies.outside = self.fetch if self._records else None
+        self._reports = {name: report for name, report in self._reports.items() if name in self._records}
+        wanted = {name: record for name, record in self._records.items() if self._me in self._keepers(record.entry)}
+        self._ending = [kept for kept in self._ending if not kept.ended.is_set()]
+        for name, kept in list(self._kept.items()):
+            if name not in wanted or kept.identity != _identity(wanted[name], state.vault.entries[wanted[name].entry]):
+                kept.scope.cancel()
+                self._ending.append(self._kept.pop(name))
+        for name, record in wanted.items():
+            if name not in self._kept:
+                self._kept[name] = _Kept(self._services, self._copies, record, state.vault.entries[record.entry])
+            self._kept[name].copies.plan.set_cap(record.cap_bytes)
+            self._kept[name].set_keepers(self._running(record.entry), self._me)
+
+    async def _follow(self) -> None:
+        wait = self._services.pulse.reader()
+        while True:
+            self.refresh()
+            await wait(trio.current_time() + REPORT_S if self._unreadable else inf)
+            await trio.sleep(SETTLE_S)
+
+    def _keepers(self, entry_name: str) -> tuple[NodeId, ...]:
+        vault = self._services.ledger.state.vault
+        return vault.keepers_of(vault.entries[entry_name]) if entry_name in vault.entries else ()
+
+    def _running(self, entry_name: str) -> list[NodeId]:
+        keepers = self._keepers(entry_name)
+        return [each for each in keepers if observed(self._services, each).state in ("alive", "suspect")]
+
+    # --- reading ----------------------------------------------------------------------------------------------
+
+    async def fetch(self, name: bytes, deadline: float, failed: set[str]) -> bytes | None:
+        """Read a chunk from any remote, through its keepers. See `storage.replication.outside.Outside`."""
+        records = [record for record in self._records.values() if record.name not in failed]
+        for position, record in enumerate(records):
+            until = _share(deadline, len(records) - position)  # a remote that hangs must leave time for the next
+            keepers = self._running(record.entry)
+            for turn, keeper in enumerate(keepers):
+                request, keeper_until = RemoteRequest(record.name, name), _share(until, len(keepers) - turn)
+                try:
+                    answer = await self._services.peers.call(keeper, FETCH, request, deadline=keeper_until)
+                except FreecloudError as error:
+                    if error.stable_code == "remote.no-chunk":
+                        break
+                    continue
+                if name_of(answer.content) == name:
+                    return answer.content
+            else:
+                failed.add(record.name)
+        return None
+
+    async def serve_fetch(self, request: RemoteRequest, deadline: float) -> RemoteAnswer:
+        self.refresh()
+        if request.remote not in self._kept or len(request.chunk) != 32:
+            raise UnavailableError("this node is not a keeper of the remote", code="vault.not-keeper")
+        return RemoteAnswer(await self._kept[request.remote].copies.read(request.chunk, deadline=deadline))
+
+    # --- reports ----------------------------------------------------------------------------------------------
+
+    async def describe(self) -> list[Remote]:
+        """Describe all remotes, with fresh reports of their keepers."""
+        with suppress(UnavailableError):  # without a quorum this node's copy is shown
+            await self._services.files.indexes.refresh_ledger()
+        self.refresh()
+        if self._unreadable:
+            raise UnavailableError(self._unreadable, hint="try again, or use another node")
+        await self._ask_keepers()
+        members, described = self._services.ledger.state.members, list[Remote]()
+        for record in self._records.values():
+            running = self._running(record.entry)
+            remote: Remote = {**record.describe(), **self._progress(record), "keepers": []}
+            for each in self._keepers(record.entry):
+                is_up, is_active = each in running, running[:1] == [each]
+                remote["keepers"].append({"id": each, "name": members[each].name, "up": is_up, "active": is_active})
+            described.append(remote)
+        return described
+
+    def warnings(self) -> list[str]:
+        found = [self._unreadable, *(self._progress(record)["warning"] for record in self._records.values())]
+        return [text for text in found if text]
+
+    async def wait_stopped(self, name: str, index: int) -> None:
+        """Wait, for a few seconds at most, until the running keepers have ended their work on a removed remote."""
+        request, deadline = RemoteRequest(name, index=index), trio.current_time() + REPORT_S
+        for keeper in self._running(entry_of(name)):
+            with suppress(FreecloudError):  # it stops when it learns of the removal
+                await self._services.peers.call(keeper, REPORT, request, deadline=deadline)
+
+    async def serve_report(self, request: RemoteRequest, deadline: float) -> RemoteAnswer:
+        await self._services.ledger.wait_index(request.index, deadline=deadline)
+        self.refresh()
+        for ending in self._ending:
+            await ending.ended.wait()
+        kept = self._kept.get(request.remote)
+        progress = progress_of(request.remote, kept.copies) if kept else without_keeper("starting")
+        return RemoteAnswer(json.dumps(progress).encode())
+
+    def _progress(self, record: RemoteRecord) -> RemoteProgress:
+        name, running = record.name, self._running(record.entry)
+        what = f"remote {name} cannot be used"
+        if record.entry not in self._services.ledger.state.vault.entries:
+            advice = f"run `freecloud storage remote rotate {name}`"
+            return without_keeper("no-credential", f"{what}: the vault has no credential for it; {advice}")
+        advice = f"add one with `freecloud vault allow {record.entry} --on NODE`"
+        if not self._keepers(record.entry):
+            return without_keeper("no-keeper", f"{what}: it has no keeper; {advice}")
+        if not running:
+            return without_keeper("keeper-down", f"{what}: none of its keepers is running; start one, or {advice}")
+        if running[0] == self._me and name in self._kept:
+            return progress_of(name, self._kept[name].copies)
+        reporter, progress = self._reports.get(name, (None, None))
+        return progress if progress and reporter == self._reporter(record) else without_keeper("starting")
+
+    def _reporter(self, record: RemoteRecord) -> object:
+        entry = self._services.ledger.state.vault.entries.get(record.entry)
+        return self._running(record.entry)[:1], entry and entry.revision
+
+    async def _poll(self) -> None:
+        while True:
+            while not self._records:
+                await self._services.pulse.wait_after(self._services.pulse.count)
+                await trio.sleep(2 * SETTLE_S)
+            await self._ask_keepers()
+            await trio.sleep(REPORT_EVERY_S)
+
+    async def _ask_keepers(self) -> None:
+        deadline = trio.current_time() + REPORT_S
+
+        async def ask(record: RemoteRecord, keeper: NodeId) -> None:
+            reporter = self._reporter(record)
+            request = RemoteRequest(record.name, index=self._services.ledger.state.applied)
+            try:
+                answer = await self._services.peers.call(keeper, REPORT, request, deadline=deadline)
+                progress: RemoteProgress = json.loads(answer.content)
+            except FreecloudError as error:
+                name = self._services.ledger.state.members[keeper].name
+                text = f"the state of remote {record.name} is unknown: its keeper {name} did not report: {error.what}"
+                progress = without_keeper("keeper-down", text)
+            self._reports[record.name] = reporter, progress
+
+        async with trio.open_nursery() as nursery:
+            for record in self._records.values():
+                if (running := self._running(record.entry)) and running[0] != self._me:
+                    nursery.start_soon(ask, record, running[0])
+
+
+def _identity(record: RemoteRecord, entry: VaultEntry) -> object:
+    return replace(record, cap_bytes=0), entry.revision
+
+
+def _share(deadline: float, parts: int) -> float:
+    """Return the end of the first of so many equal parts of the remaining time."""
+    now = trio.current_time()
+    return now + max(deadline - now, 0.0) / parts

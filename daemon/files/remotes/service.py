@@ -1,0 +1,85 @@
+"""The part of remote storage that every trusted node loads. It loads the rest when the mesh has a remote."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.link.priorities import Lane
+from mesh.names import Role
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.versioned import Codec, Limits
+from storage.chunks.chunks import CHUNK_BYTES
+
+if TYPE_CHECKING:
+    from daemon.files.remotes.manager import Manager
+    from daemon.services import Services
+    from storage.replication.replicator import Copies
+
+RECORD = "storage:remotes"
+"""The secret that lists all remotes. Its colon keeps it from apps and from the API for secrets."""
+
+EMPTY_RECORD_BYTES = 28
+"""A nonce and a tag: the ciphertext after the last remote was removed."""
+
+REMOTES = Codec(Limits(bytes_max=CHUNK_BYTES + 512))
+
+
+@REMOTES.message("remote.request")
+@dataclass(frozen=True, slots=True)
+class RemoteRequest:
+    remote: str
+    chunk: bytes = b""  # for `FETCH`
+    index: int = 0  # of the Raft log, which the keeper applies before it answers
+
+
+@REMOTES.message("remote.answer")
+@dataclass(frozen=True, slots=True)
+class RemoteAnswer:
+    content: bytes  # a chunk, or a `RemoteProgress` in JSON
+
+
+REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+FETCH = Method(
+    "remotes.fetch", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Lane.BULK, Shape.UNARY, answers_at_length=True
+)
+
+
+class RemoteService:
+    def __init__(self, server: RpcServer, copies: Copies) -> None:
+        self._copies = copies
+        self._manager: Manager | None = None
+        self._started = trio.Event()
+        server.register(REPORT, self._report)
+        server.register(FETCH, self._fetch)
+
+    async def run(self, services: Services) -> None:
+        self._services = services
+        self._started.set()
+        while not self.is_used():
+            await services.pulse.wait_after(services.pulse.count)
+        self.manager()
+
+    def is_used(self) -> bool:
+        record = self._services.ledger.state.secrets.get(RECORD)
+        return record is not None and len(record.ciphertext) > EMPTY_RECORD_BYTES
+
+    def manager(self) -> Manager:
+        if self._manager is None:
+            from daemon.files.remotes.manager import Manager
+
+            self._manager = Manager(self._services, self._copies)
+        return self._manager
+
+    def warnings(self) -> list[str]:
+        return self._manager.warnings() if self._manager else []
+
+    async def _report(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
+        await self._started.wait()
+        return await self.manager().serve_report(request, caller.deadline)
+
+    async def _fetch(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
+        await self._started.wait()
+        return await self.manager().serve_fetch(request, caller.deadline)

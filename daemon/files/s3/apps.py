@@ -1,0 +1,89 @@
+"""The effects of `bucket:` on a deploy and on the removal of an app."""
+
+from __future__ import annotations
+
+from daemon.api.auth import Principal
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.apps import Step
+from daemon.files.s3.keys import KeyStore, new_key, require_s3_level
+from daemon.files.s3.management import ensure_bucket, has_bucket, is_in_a_release
+from daemon.secrets.app_secrets import AppSecrets
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.services import Services
+from mesh.errors import ConflictError, FailedError, FreecloudError, RefusedError
+from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest, bucket_secret
+
+
+async def check_bucket(services: Services, principal: Principal, manifest: Manifest) -> None:
+    """Check that the mesh supports `bucket:`, and that the caller may give the app this bucket.
+
+    Whoever deploys an app can read its bucket through it. The first deploy with a bucket therefore needs the scope
+    `data`, and later ones need only `deploy`.
+    """
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    state = services.ledger.state
+    require_s3_level(state, "`bucket`")
+    if "data" not in principal.scopes and not is_in_a_release(state, manifest.name, _record_name(manifest)):
+        raise RefusedError(
+            f"permission denied for {principal.name}",
+            why=f"giving {manifest.name} the bucket {manifest.bucket} requires the scope 'data'",
+            hint="deploy it once as the node's owner, or with a token that has the scopes deploy and data",
+            code="scope",
+        )
+    _check_own_secrets(services, manifest)
+
+
+def _check_own_secrets(services: Services, manifest: Manifest) -> None:
+    """Refuse to move an app from the S3 service that its own secrets name to a bucket without its files."""
+    name, ledger = manifest.name, services.ledger
+    if name in ledger.state.apps and services.scheduler.manifest_of(name).bucket:
+        return
+    own = AppSecrets(ledger, SealedSecrets(ledger, services.keys)).read(name)
+    if taken := [each for each in BUCKET_VARIABLES if each in own and not each.endswith("_REGION")]:
+        raise ConflictError(
+            f"`bucket` would move {name} to another S3 service, without its files",
+            why=f"the app's own secrets set {', '.join(taken)}",
+            hint="to keep its storage, remove `bucket` from the manifest; "
+            f"to use the built-in one, run `freecloud secrets rm NAME --app {name}` for each",
+        )
+
+
+async def plan_bucket(services: Services, manifest: Manifest) -> list[Step]:
+    """List what `open_bucket` would create."""
+    steps: list[Step] = []
+    if not await has_bucket(services, manifest.bucket):
+        steps.append({"sign": "+", "text": f"the bucket {manifest.bucket}"})
+    if _record_name(manifest) not in services.ledger.state.secrets:
+        steps.append({"sign": "+", "text": f"an access key for the bucket {manifest.bucket}"})
+    return steps
+
+
+async def open_bucket(services: Services, manifest: Manifest, text: str, *, deadline: float) -> list[str]:
+    """Create the app's bucket and its key, unless they exist. Return the notices for the user."""
+    if not await plan_bucket(services, manifest):
+        return []
+    await services.scheduler.plan(text, deadline=deadline)  # a manifest that would be refused creates nothing
+    is_new = await ensure_bucket(services, manifest.bucket, deadline)
+    key = new_key("", [manifest.bucket], app=manifest.name)
+    await KeyStore(services.ledger, services.keys).put(key, deadline=deadline)
+    return [f"created the bucket {manifest.bucket}"] if is_new else []
+
+
+async def revoke_app_keys(services: Services, app: str, *, deadline: float) -> None:
+    """Remove the keys of an app that was removed. Its buckets stay.
+
+    Raises:
+        FailedError: A key may still be valid.
+    """
+    store = KeyStore(services.ledger, services.keys)
+    try:
+        for record in store.records():
+            if record.name.startswith(bucket_secret(app, "")):
+                await store.remove(record.name, deadline=deadline)
+    except FreecloudError as error:
+        what = f"{app} was removed, but its access key may still be valid"
+        raise FailedError(what, why=str(error), hint="see `freecloud storage keys list`") from error
+
+
+def _record_name(manifest: Manifest) -> str:
+    return bucket_secret(manifest.name, manifest.bucket)

@@ -1,0 +1,66 @@
+"""The part of the S3 port that every trusted node loads. It imports the rest at the first request."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from daemon.config.config import Config, is_loopback
+from daemon.config.listeners import trio_listener
+from daemon.config.serving_limits import for_api
+from daemon.documents.status import Addresses
+from mesh.http.asgi import Application, Receive, Scope, Send, serve_asgi
+from scheduler.manifest.manifest import BUCKET_KEY
+
+if TYPE_CHECKING:
+    import socket
+
+    from daemon.services import Services
+    from mesh.http.server import HttpServer
+
+OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
+
+
+class S3Service:
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._port: Application | None = None
+
+    async def run(
+        self, bound: socket.socket, task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        services = self._services
+        limits, room = replace(for_api(services.config.limits), allows_local_plain=True), services.headroom
+        tls = None if is_loopback(services.addresses["s3"]) else services.api_tls.choose_for_s3
+        serve = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        serve = partial(serve, is_exempt=services.cdn.is_exempt)
+        async with trio.open_nursery() as nursery:
+            server = await nursery.start(serve, self._respond, [trio_listener(bound)])
+            services.refusals.ask_http(server.statistics)
+            task_status.started(server)
+
+    async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self._port is None:
+            module = await trio.to_thread.run_sync(importlib.import_module, "daemon.files.s3.port")
+            self._port = self._port or module.S3Port(self._services)
+        await self._port(scope, receive, send)
+
+
+def with_buckets(open_secrets: OpenSecrets, config: Config, addresses: Addresses) -> OpenSecrets:
+    """Wrap `open_secrets`, so that it replaces an app's access key with the variables that S3 clients read."""
+
+    async def open_with_buckets(names: tuple[str, ...]) -> Mapping[str, str]:
+        values = dict(await open_secrets(names))
+        for name in names:
+            if name.startswith(BUCKET_KEY):
+                from daemon.files.s3.variables import bucket_variables
+
+                values |= bucket_variables(values.pop(name), config, addresses)
+        return values
+
+    return open_with_buckets

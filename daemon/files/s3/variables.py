@@ -1,0 +1,31 @@
+"""The environment variables of an app with `bucket:`."""
+
+from __future__ import annotations
+
+from daemon.config.api_urls import s3_origin
+from daemon.config.config import Config, is_loopback
+from daemon.documents.status import Addresses
+from daemon.files.s3.keys import REGION, decode_key
+from daemon.sql.sql_access import here
+
+PUBLIC_URL = "FREECLOUD_S3_URL"
+"""The endpoint that an app signs URLs for, so that browsers on other machines can use them."""
+
+
+def bucket_variables(record: str, config: Config, addresses: Addresses) -> dict[str, str]:
+    """Return the variables for an app's decrypted key. The app uses plain HTTP, so it needs no certificate."""
+    key, endpoint = decode_key(record), f"http://{here(addresses['s3'])}"
+    assert key.buckets, "an app's key names its bucket"
+    variables = {
+        "AWS_ACCESS_KEY_ID": key.access_key_id,
+        "AWS_SECRET_ACCESS_KEY": key.secret,
+        "AWS_ENDPOINT_URL": endpoint,
+        "AWS_ENDPOINT_URL_S3": endpoint,
+        "AWS_REGION": REGION,
+        "AWS_DEFAULT_REGION": REGION,
+        "AWS_STORAGE_BUCKET_NAME": key.buckets[0],
+        "BUCKET_NAME": key.buckets[0],
+    }
+    if config.api.s3_url or not is_loopback(addresses["s3"]):
+        variables[PUBLIC_URL] = s3_origin(config, addresses)
+    return variables

@@ -1,0 +1,1 @@
+"""Metrics, events and alerts, and their export to other systems."""

@@ -1,0 +1,116 @@
+"""Alerts as the API shows them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
+
+from consensus.ledger import ledger_alerts
+from consensus.ledger.ledger_alerts import ALERTS_LEVEL, AlertRecord
+from consensus.ledger.ledger_state import LedgerState
+from daemon.base.clock import when
+from daemon.documents.alerts import Alert, AlertDelivery, Alerts
+from daemon.documents.status import Status
+from daemon.monitoring.alerts import findings
+from daemon.monitoring.alerts.alerter import progress_of
+from mesh.errors import UpgradeNeeded
+
+if TYPE_CHECKING:
+    from daemon.services import Services
+
+_STATES: dict[int, Literal["sent", "dropped"]] = {
+    ledger_alerts.OPENING_DROPPED: "dropped",
+    ledger_alerts.OPENING_SENT: "sent",
+    ledger_alerts.RESOLUTION_DROPPED: "dropped",
+    ledger_alerts.RESOLUTION_SENT: "sent",
+}
+
+_WARNINGS = {
+    (findings.NODE_DOWN, None): r"{} (is down|did not wake);",
+    (findings.NO_QUORUM, ""): r"no quorum:(?!.*address has changed)|this node cannot reach any other voter",
+    (findings.APP_FAILING, None): r"{}: (release \d+ failed|\d+ of \d+ replicas healthy);",
+    (findings.BACKUP_FAILED, ""): r"the scheduled backup (failed|is overdue)|cannot read the backup schedule",
+    (findings.BACKUP_FAILED, "incomplete"): r"the scheduled backup is incomplete",
+    (findings.MISSING_COPIES, "lost-files"): r"objects unreadable at the last check",
+    (findings.MISSING_COPIES, "shards"): r"SQL shards with too few reachable copies",
+    (findings.MISSING_COPIES, "unreachable-shards"): r"SQL shards with no reachable copy",
+}
+"""The beginnings of the status warnings that say the same as an alert with this code and subject (None: any)."""
+
+
+def alerts_document(services: Services, *, with_resolved: bool) -> Alerts:
+    _check_level(services.ledger.state)
+    return {
+        "alerts": _alert_documents(services, with_resolved=with_resolved),
+        "destinations": services.exports.destinations("alerts"),
+    }
+
+
+def add_alerts(services: Services, status: Status) -> None:
+    status["alerts"] = _alert_documents(services, with_resolved=False)
+    status["alerted_warnings"] = _alerted_warnings(status["alerts"], status["warnings"], status["node"]["name"])
+
+
+def _alert_documents(services: Services, *, with_resolved: bool) -> list[Alert]:
+    monitor, records = services.alerts.monitor, services.ledger.state.alerts.records
+    alerts = monitor.alerter.alerts(records) if monitor else records
+    shown = [each for each in alerts.values() if with_resolved or not each.resolved_ms]
+    shown.sort(key=lambda each: (each.resolved_ms > 0, -each.resolved_ms, each.severity, -each.opened_ms, each.key))
+    destinations = services.exports.destinations("alerts")
+    documents = [_document(each, destinations) for each in shown]
+    for record, document in zip(shown, documents, strict=True):
+        if monitor is None or record.resolved_ms:
+            continue
+        timers = monitor.alerter.timers
+        if (current := timers.latest.found.get(record.key)) is not None:
+            document["summary"], document["hint"] = current.summary, current.hint
+        elif timers.is_clearing(record.key):
+            document["state"] = "clearing"
+    return documents
+
+
+def _alerted_warnings(alerts: Sequence[Alert], warnings: Sequence[str], node_name: str) -> list[str]:
+    """Return the warnings of this node's status that an open alert repeats."""
+    patterns = []
+    for alert in alerts:
+        code, subject = alert["code"], alert["subject"]
+        if (code, subject) == (findings.DISK_FULL, node_name):
+            patterns.append("this node's disk is full")
+        elif pattern := _WARNINGS.get((code, subject)) or _WARNINGS.get((code, None)):
+            patterns.append(pattern.format(re.escape(subject)))
+    return [warning for warning in warnings if any(re.match(pattern, warning) for pattern in patterns)]
+
+
+def _document(record: AlertRecord, destinations: Sequence[str]) -> Alert:
+    if record.resolved_ms:
+        due = ledger_alerts.RESOLUTION_DUE
+        destinations = [
+            name for name, step, _ in record.progress if step > due or (step == due and name in destinations)
+        ]
+    return {
+        "id": record.alert_id,
+        "code": record.code,
+        "subject": record.subject,
+        "severity": record.severity,
+        "state": "resolved" if record.resolved_ms else "open",
+        "summary": record.summary,
+        "hint": record.hint,
+        "opened_at": when(record.opened_ms),
+        "resolved_at": when(record.resolved_ms) or None,
+        "deliveries": [_delivery(record, name) for name in destinations],
+    }
+
+
+def _delivery(record: AlertRecord, destination: str) -> AlertDelivery:
+    step, error = progress_of(record, destination)
+    return {"destination": destination, "state": _STATES.get(step, "retrying" if error else "pending"), "error": error}
+
+
+def _check_level(state: LedgerState) -> None:
+    if state.mesh is not None and state.mesh.feature_level >= ALERTS_LEVEL:
+        return
+    members = state.active_members().values()
+    old = ", ".join(sorted(one.name for one in members if one.trusted and one.feature_level < ALERTS_LEVEL))
+    why = f"an older version runs on {old}" if old else "the mesh is still starting, or finishing an upgrade"
+    raise UpgradeNeeded("this mesh has no alerts yet", why=why, hint="upgrade these nodes" if old else "try again")

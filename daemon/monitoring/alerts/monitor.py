@@ -1,0 +1,125 @@
+"""Runs the `Alerter` on a node: feeds it observations, proposes its entries and sends its messages."""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
+from daemon.api.views import living_in
+from daemon.base.clock import wall_ms
+from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
+from daemon.monitoring.alerts.observer import Observer
+from daemon.monitoring.export.items import Notice
+from daemon.monitoring.export.service import RECORD
+from mesh.errors import ConflictError, FreecloudError, RefusedError
+from mesh.loop.sleep import Sleep, next_beat
+
+if TYPE_CHECKING:
+    from daemon.services import Services
+
+PROPOSE_S = 5.0
+
+REPEATED_KINDS = ("alertmanager",)
+
+
+class Monitor:
+    def __init__(self, services: Services) -> None:
+        self._services, self._ledger = services, services.ledger
+        limits = services.config.limits
+        self.alerter = Alerter(limits.alert_after_s, limits.alert_resolve_s)
+        self._look_s = look_every_s(limits.alert_after_s, limits.alert_resolve_s)
+        self._observer = Observer(services)
+        self._sleep = Sleep(patient=True)
+        self._started_ms = wall_ms()
+        self._announced: dict[str, bool] = {}  # for each alert, whether it was resolved at the last step
+
+    async def run(self) -> None:
+        look_at = -inf
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._wake_on_changes)
+            while True:
+                if trio.current_time() >= look_at:
+                    seen = await self._observer.observe()
+                    now = trio.current_time()
+                    self.alerter.observe(now, seen, self._ledger.state.alerts.records)
+                    look_at = next_beat(LOOK_S_MAX) if self._look_s == LOOK_S_MAX else now + self._look_s
+                steps = self.alerter.step(trio.current_time(), self._situation())
+                if steps.record is not None:
+                    nursery.start_soon(self._record, steps.record)
+                for send in steps.sends:
+                    nursery.start_soon(self._send, send)
+                self._add_events()
+                await self._sleep.until(min(look_at, steps.again_at))
+
+    async def _wake_on_changes(self) -> None:
+        ledger, wait, known, settings = self._ledger, self._services.pulse.reader(), None, None
+        while True:
+            await wait(inf)
+            if settings != (settings := ledger.state.secrets.get(RECORD)):
+                self.alerter.retry_now()
+            latest = ledger.leader, ledger.is_leader, ledger.state.alerts.records, self._destinations(), settings
+            if latest != known:
+                known = latest
+                self._sleep.wake()
+
+    def _destinations(self) -> dict[str, bool]:
+        exports = self._services.exports
+        return {name: exports.kind(name) in REPEATED_KINDS for name in exports.destinations("alerts")}
+
+    def _situation(self) -> Situation:
+        services, state = self._services, self._ledger.state
+        me, has_leader = state.members.get(services.identity.node_id), self._ledger.leader is not None
+        name = me.name if me else services.config.name
+        reached = [] if has_leader else [state.members[node_id] for node_id in living_in(services)]
+        is_first = all(name <= each.name for each in reached if each.trusted)
+        return Situation(
+            wall_ms(),
+            self._mesh_id(),
+            name,
+            state.alerts.records,
+            has_leader,
+            self._ledger.is_leader,
+            is_first,
+            self._destinations(),
+        )
+
+    def _mesh_id(self) -> str:
+        mesh = self._ledger.state.mesh
+        return mesh.mesh_id if mesh else ""
+
+    async def _record(self, record: AlertRecord) -> None:
+        deadline, is_done, is_refused = trio.current_time() + PROPOSE_S, False, False
+        try:
+            committed = await self._ledger.propose(for_alerts(record), deadline=deadline)
+            await self._ledger.wait_index(committed.index, deadline=deadline)
+            is_done = True
+        except FreecloudError as error:  # the alerter proposes it again unless it was refused
+            is_refused = isinstance(error, ConflictError | RefusedError)
+        self.alerter.recorded(trio.current_time(), record, is_done=is_done, is_refused=is_refused)
+        self._sleep.wake()
+
+    async def _send(self, send: Send) -> None:
+        notices = [notice_of(alert, self._mesh_id()) for alert in send.alerts]
+        result = await self._services.exports.notify(send.destination, notices)
+        self.alerter.sent(trio.current_time(), send, result, self._ledger.state.alerts.records)
+        self._sleep.wake()
+
+    def _add_events(self) -> None:
+        """Add an event for each alert that has opened or resolved since this daemon started."""
+        alerts, add = self.alerter.alerts(self._ledger.state.alerts.records), self._services.events.add
+        for alert_id, alert in alerts.items():
+            label = f"{alert.code} {alert.subject}".strip()
+            if alert_id not in self._announced and alert.opened_ms >= self._started_ms:
+                add("alert.opened", f"{label}: {alert.summary} (alert {alert_id})")
+            if alert.resolved_ms >= self._started_ms and not self._announced.get(alert_id):
+                add("alert.resolved", f"{label} is resolved (alert {alert_id})")
+        self._announced = {alert_id: alert.resolved_ms > 0 for alert_id, alert in alerts.items()}
+
+
+def notice_of(alert: AlertRecord, mesh_id: str) -> Notice:
+    times_ns = alert.opened_ms * 1_000_000, alert.resolved_ms * 1_000_000
+    texts = alert.code, alert.subject, alert.severity, alert.summary, alert.hint
+    return Notice(alert.alert_id, *texts, mesh_id, *times_ns)

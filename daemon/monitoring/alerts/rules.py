@@ -1,0 +1,196 @@
+"""The conditions of the alerts, and their texts. No I/O: each rule adds to an observation."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+
+from consensus.layout.table import COPIES
+from consensus.ledger.ledger_runs import RunState
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
+from daemon.backup.schedule.service import INCOMPLETE
+from daemon.documents.apps import Replica
+from daemon.monitoring.alerts.findings import (
+    APP_FAILING,
+    BACKUP_FAILED,
+    CRITICAL,
+    CRON_FAILED,
+    DISK_FULL,
+    HIGH_5XX,
+    MISSING_COPIES,
+    NO_QUORUM,
+    NODE_DOWN,
+    WARNING,
+    Finding,
+    Observation,
+)
+from gossip.record import NodeRecord
+from mesh.dataclass import dataclass
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.one_offs import serving_release
+from scheduler.planning.rollout import wanted
+
+LOST_FILES = "lost-files"
+"""Like `DISK_FULL`, `MISSING_COPIES` and `high-5xx:APP`, a condition that a node reports in its gossip record."""
+
+FILES, SHARDS, UNREACHABLE_SHARDS = "files", "shards", "unreachable-shards"
+
+LIVING = ("alive", "suspect")
+NAMES_MAX = 5
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFacts:
+    """An active member as this node sees it."""
+
+    member: Member
+    state: str  # as gossip has it, or "asleep", "waking" or "failed" for a hosted node that sleeps and is not alive
+    record: NodeRecord | None
+    is_hosted: bool = False
+
+    @property
+    def conditions(self) -> tuple[str, ...]:
+        """The problems that it reports. Only a trusted node is believed about anything but itself."""
+        return self.record.conditions if self.record and self.member.trusted and self.state in LIVING else ()
+
+
+def check_quorum(seen: Observation, me: str, voters: Collection[str], reached: Collection[str]) -> None:
+    """Report that this node has no leader."""
+    missing = _names([name for name in voters if name not in reached])
+    cause = f"{me} cannot reach {missing}" if missing else f"{me} reaches all voters, but they have elected no leader"
+    hint = "run `freecloud status` on each node"
+    if missing:
+        hint = (
+            "start the missing nodes, or if one has a new address, run `freecloud nodes reach NAME HOST:PORT`; "
+            "only if they are permanently lost, run `freecloud recover`"
+        )
+    seen.add(Finding(NO_QUORUM, "", CRITICAL, f"no quorum, so writes are unavailable: {cause}", hint))
+
+
+def check_node(seen: Observation, node: NodeFacts) -> None:
+    """Check that a node is up and has disk space. `freecloud down` leaves a node draining, or as having left."""
+    member, name = node.member, node.member.name
+    if member.status is MemberStatus.DRAINING and node.state not in LIVING:
+        return
+    if node.state in ("left", "asleep") or not member.seen_alive:
+        return
+    if node.state in ("down", "unknown", "failed"):
+        summary = f"node {name} did not wake" if node.state == "failed" else f"node {name} is down"
+        hint = f"run `freecloud nodes why {name}`; if it will not return, run `freecloud nodes remove {name}`"
+        seen.add(Finding(NODE_DOWN, name, CRITICAL if member.trusted else WARNING, summary, hint))
+    elif node.state != "alive":
+        seen.unsure.add((NODE_DOWN, name))
+    hint = f"free some space on {name}; run `freecloud status` there for details"
+    if node.record is None or node.state not in LIVING:
+        seen.unsure.add((DISK_FULL, name))
+    elif DISK_FULL in node.conditions:
+        seen.add(Finding(DISK_FULL, name, CRITICAL, f"the disk of node {name} is full, so it rejects writes", hint))
+    elif not member.trusted and not node.is_hosted and node.record.disk_free_bytes == 0:
+        seen.add(Finding(DISK_FULL, name, WARNING, f"the disk of untrusted node {name} is nearly full", hint))
+
+
+def should_serve(app: App) -> bool:
+    """Return false for an app that is stopped, or whose first release has not been healthy yet."""
+    return app.replicas > 0 and serving_release(app) > 0
+
+
+def check_app(seen: Observation, state: LedgerState, app: App, replicas: Sequence[Replica]) -> None:
+    """Check an app's replicas. A rollout has its own deadline, and a first start may include a long build."""
+    want = wanted(app, decode_manifest(state.releases[app.name, app.current].manifest))
+    ready = sum(each["health"] == "healthy" or each["asleep"] for each in replicas)
+    starting = sum(
+        each["health"] in ("assigned", "starting") and not each["restarts"] and not each["asleep"] for each in replicas
+    )
+    if not want or (ready >= want and app.state is ReleaseState.STABLE):
+        return
+    summary = f"app {app.name} has {ready} of {want} replicas healthy"
+    if app.state is ReleaseState.FAILED:
+        summary = f"the latest release of app {app.name} failed, and it has {ready} of {want} replicas healthy"
+    elif app.state is ReleaseState.ROLLING or ready + starting >= want:
+        seen.unsure.add((APP_FAILING, app.name))
+        return
+    seen.add(Finding(APP_FAILING, app.name, CRITICAL, summary, f"run `freecloud apps why {app.name}`"))
+
+
+def check_errors(seen: Observation, state: LedgerState, nodes: Sequence[NodeFacts]) -> None:
+    """Collect the apps for which a node's ingress reports many 5xx responses."""
+    reporters: dict[str, list[str]] = {}
+    for node in nodes:
+        for code, _, name in (condition.partition(":") for condition in node.conditions):
+            if code == HIGH_5XX and name in state.apps and should_serve(state.apps[name]):
+                reporters.setdefault(name, []).append(node.member.name)
+    for name, through in reporters.items():
+        summary = f"many requests to app {name} fail with a 5xx status (through {_names(through)})"
+        hint = f"run `freecloud apps logs {name}` and `freecloud apps why {name}`"
+        seen.add(Finding(HIGH_5XX, name, WARNING, summary, hint))
+
+
+def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
+    """Check the latest finished run of each job that the app still has."""
+    finished = (RunState.SUCCEEDED, RunState.FAILED)
+    latest = {run.job: run for run in state.runs.of(app.name).runs if run.job and run.state in finished}
+    release = state.releases.get((app.name, serving_release(app)))
+    for job in decode_manifest(release.manifest).cron if latest and release else ():
+        if (run := latest.get(job.name)) is not None and run.state is RunState.FAILED:
+            summary = f"cron job {job.name} of app {app.name} {run.detail or 'failed'}"
+            hint = f"run `freecloud apps runs {app.name}`; the alert resolves when the job next succeeds"
+            seen.add(Finding(CRON_FAILED, f"{app.name}/{job.name}", WARNING, summary, hint))
+
+
+def check_backup(seen: Observation, problem: str) -> None:
+    """Report a scheduled backup that has failed, is overdue or is incomplete."""
+    if problem:
+        hint = "run `freecloud backup schedule show`; the alert resolves at the next complete backup"
+        subject = "incomplete" if problem.startswith(INCOMPLETE) else ""  # so that a later failure is announced too
+        seen.add(Finding(BACKUP_FAILED, subject, WARNING, problem, hint))
+
+
+def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tuple[int, int]:
+    """Count the partitions with too few reachable holders: those that stay so, and those that are gaining holders.
+
+    A node that restarts or was stopped on purpose counts as a holder, and a mesh is not short of nodes it never had.
+    """
+    table, offers = state.layout.table, state.layout.offers
+    if table is None:
+        return 0, 0
+    draining = {node.member.node_id for node in nodes if node.member.status is MemberStatus.DRAINING}
+    present = draining | {node.member.node_id for node in nodes if node.state in (*LIVING, "away")}
+    able = {each.member.node_id for each in nodes if each.member.trusted} - draining
+    want = min(COPIES, sum(node in table.nodes or (node in offers and offers[node].takes) for node in able))
+    here = {index for index, node in enumerate(table.nodes) if node in present}
+    short = gaining = 0
+    for (holders, heirs), count in Counter((place.holders, place.heirs) for place in table.places).items():
+        if len(here.intersection(holders + heirs)) < want:
+            short += count
+        elif len(here.intersection(holders)) < want:
+            gaining += count
+    return short, gaining
+
+
+def check_files(seen: Observation, nodes: Sequence[NodeFacts], *, is_short: bool, is_gaining: bool) -> None:
+    """Check the copies of files, by the layout and by what the nodes' repair and audit have found."""
+    summary, hint = "some files have too few copies", "run `freecloud storage status`"
+    if is_short:
+        seen.add(Finding(MISSING_COPIES, FILES, WARNING, f"{summary} on reachable nodes", hint))
+    elif any(MISSING_COPIES in node.conditions for node in nodes):
+        seen.add(Finding(MISSING_COPIES, FILES, WARNING, f"{summary}, and the repair has not finished", hint))
+    elif is_gaining:
+        seen.unsure.add((MISSING_COPIES, FILES))
+    if through := _names([node.member.name for node in nodes if LOST_FILES in node.conditions]):
+        hint = f"run `freecloud storage check` on {through}"
+        seen.add(Finding(MISSING_COPIES, LOST_FILES, CRITICAL, "some files have no readable copy", hint))
+
+
+def check_shards(seen: Observation, *, unreachable: int, short: int) -> None:
+    hint = "run `freecloud db shards`"
+    if unreachable:
+        summary = "some SQL shards have no reachable copy, so statements that need them fail"
+        seen.add(Finding(MISSING_COPIES, UNREACHABLE_SHARDS, CRITICAL, summary, hint))
+    if short or unreachable:
+        seen.add(Finding(MISSING_COPIES, SHARDS, WARNING, "some SQL shards have too few reachable copies", hint))
+
+
+def _names(names: Collection[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(sorted(names)[:NAMES_MAX]) + more

@@ -1,0 +1,107 @@
+"""The part of the export that every trusted node loads. It loads the rest when the mesh has a destination."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.link.priorities import Lane
+from mesh.names import Role
+from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.versioned import Codec, Limits
+
+if TYPE_CHECKING:
+    from daemon.monitoring.export.exporter import Exporter
+    from daemon.monitoring.export.items import Notice, Span
+    from daemon.monitoring.export.sinks.base import Delivery
+    from daemon.services import Services
+
+RECORD = "telemetry:destinations"
+"""The secret that holds all destinations. Its colon keeps it from apps and from the API for secrets."""
+
+EMPTY_RECORD_BYTES = 28
+"""A nonce and a tag: the ciphertext after the last destination was removed."""
+
+EXPORT = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
+
+
+@EXPORT.message("export.request")
+@dataclass(frozen=True, slots=True)
+class ReportRequest:
+    test: str  # the destination to test, or "" to read the counters of all
+    index: int  # of the Raft log, at which the caller saw that destination
+
+
+@EXPORT.message("export.report")
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    rows: str  # a JSON array of documents
+
+
+REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+
+
+class Exports:
+    """Takes this node's telemetry. The signals are "metrics", "logs", "traces" and "alerts"."""
+
+    def __init__(self, server: RpcServer) -> None:
+        self.sample_rate = 0.0
+        """The share of requests to trace: the highest that a destination asks for."""
+        self.names: Mapping[str, Sequence[str]] = {}
+        """The destinations of each signal that has any. The pulse announces a change."""
+        self.loaded: Exporter | None = None
+        self._started = trio.Event()
+        server.register(REPORT, self._report)
+
+    async def run(self, services: Services) -> None:
+        self._services = services
+        self._started.set()
+        while not _has_destinations(services):
+            await services.pulse.wait_after(services.pulse.count)
+        self.exporter()
+
+    def exporter(self) -> Exporter:
+        if self.loaded is None:
+            from daemon.monitoring.export.exporter import Exporter
+
+            self.loaded = Exporter(self._services)
+        return self.loaded
+
+    def wants(self, signal: str) -> bool:
+        return signal in self.names
+
+    def destinations(self, signal: str) -> list[str]:
+        return list(self.names.get(signal, ()))
+
+    def kind(self, destination: str) -> str:
+        """Return the kind of a destination, or "" if it was removed."""
+        found = self.loaded.destinations.get(destination) if self.loaded else None
+        return found.kind if found else ""
+
+    def add_spans(self, spans: Sequence[Span]) -> None:
+        """Queue spans for every destination of traces, or count them as dropped. Never blocks."""
+        if self.loaded:
+            self.loaded.add_spans(spans)
+
+    async def notify(self, destination: str, notices: Sequence[Notice]) -> Delivery:
+        """Make one attempt to deliver notices, within 25 s. It needs no quorum, and a failure is a result."""
+        await self._started.wait()
+        return await self.exporter().notify(destination, notices)
+
+    def warnings(self) -> list[str]:
+        """Describe the destinations that keep failing on this node."""
+        return self.loaded.warnings() if self.loaded else []
+
+    async def _report(self, caller: Caller, request: ReportRequest) -> NodeReport:
+        from daemon.monitoring.export.reports import report_here
+
+        await self._started.wait()
+        return await report_here(self._services, request, caller.deadline)
+
+
+def _has_destinations(services: Services) -> bool:
+    record = services.ledger.state.secrets.get(RECORD)
+    return record is not None and len(record.ciphertext) > EMPTY_RECORD_BYTES

@@ -1,0 +1,94 @@
+"""The metrics that a node exposes to other systems: their names and labels, and their current values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from daemon.api.views import state_of
+from daemon.monitoring.metrics.fields import Key, Values
+from daemon.services import Services
+from gossip.record import ReplicaHealth
+from scheduler.ingress.traffic import STATUS_CLASSES
+
+PREFIX = "freecloud_"
+
+LABELS = ("node", "app", "replica", "code")
+
+NODE, APP, REPLICA, CODE = range(4)
+"""The index of a metric's last label. It has all labels up to that one."""
+
+FAMILIES: dict[str, tuple[str, int, str]] = {
+    "node_cpu_busy": ("node_cpu_busy_seconds_total", NODE, "CPU time used by the machine, or under its quota."),
+    "node_cpu_total": ("node_cpu_seconds_total", NODE, "CPU time of the machine or quota, used or not."),
+    "node_memory_used": ("node_memory_used_bytes", NODE, "Memory in use on the machine, or under its quota."),
+    "node_memory_total": ("node_memory_total_bytes", NODE, "Memory of the machine, or its quota."),
+    "node_disk_used": ("node_disk_used_bytes", NODE, "Space in use on the disk of the state directory."),
+    "node_disk_total": ("node_disk_total_bytes", NODE, "Size of the disk of the state directory."),
+    "daemon_memory": ("daemon_memory_bytes", NODE, "Resident memory of the daemon."),
+    "app_cpu": ("app_cpu_seconds_total", REPLICA, "CPU time of a replica."),
+    "app_memory": ("app_memory_bytes", REPLICA, "Anonymous and shared memory of a replica."),
+    "app_disk": ("app_disk_bytes", REPLICA, "Size of the files that count against a replica's disk limit."),
+    "app_restarts": ("app_restarts_total", REPLICA, "Restarts of a replica."),
+    "app_healthy": ("app_healthy", REPLICA, "Whether a replica is healthy."),
+    "requests": ("requests_total", CODE, "Requests that this node's ingress has finished, by status class."),
+    "requests_in_flight": ("requests_in_flight", NODE, "Requests that this node's ingress is serving."),
+    "request_retries": ("request_retries_total", NODE, "Requests that this node's ingress sent again."),
+    "sql_statements": ("sql_statements_total", APP, "SQL statements completed on this node."),
+    "sql_connections": ("sql_connections", NODE, "Open SQL connections."),
+    "file_read": ("file_read_bytes_total", NODE, "Bytes of objects downloaded through this node."),
+    "file_written": ("file_written_bytes_total", NODE, "Bytes of objects uploaded through this node."),
+    "file_stored": ("file_stored_bytes", NODE, "Size of the chunks on this node's disk."),
+    "missing_copies": ("missing_copies", NODE, "Copies of chunks that this node has yet to send to other nodes."),
+    "unreadable_objects": ("unreadable_objects", NODE, "Objects that were unreadable at this node's last check."),
+    "has_quorum": ("has_quorum", NODE, "Whether this node knows a leader."),
+    "raft_is_leader": ("raft_is_leader", NODE, "Whether this node is the leader."),
+    "raft_term": ("raft_term", NODE, "Current Raft term."),
+    "raft_lag": ("raft_lag_entries", NODE, "Committed entries not applied here or, on the leader, not on a follower."),
+    "raft_proposals": ("raft_proposals_total", NODE, "Changes that this node has proposed."),
+    "raft_voters": ("raft_voters", NODE, "Voters of the mesh."),
+    "raft_voters_reached": ("raft_voters_reached", NODE, "Voters that this node reaches, including itself."),
+    "nodes": ("nodes", NODE, "Members of the mesh."),
+    "nodes_down": ("nodes_down", NODE, "Members that this node considers down."),
+}
+"""For each field: the name, which ends in `_total` for a counter, the labels and the help text."""
+
+HISTOGRAM = "request_duration_seconds"
+
+Histograms = dict[tuple[str, str], tuple[list[int], float]]
+"""By app and replica: the requests in each bucket, and their total duration."""
+
+
+async def read_sample(services: Services) -> tuple[str, Values, Histograms]:
+    """Return this node's name and the current values of its metrics."""
+    values = {**await services.metrics.source.sample(), **dict(_read_statistics(services))}
+    histograms: Histograms = {}
+    for (app, replica), counts in services.ingress.accounts.traffic.counts().items():
+        histograms[app, replica] = list(counts.buckets), counts.duration_s
+        for code, count in zip(STATUS_CLASSES, counts.classes, strict=True):
+            values["requests", app, replica, code] = count  # zeros too, or rate() would miss the first error
+    member = services.ledger.state.members.get(services.identity.node_id)
+    return member.name if member else services.config.name, values, histograms
+
+
+def _read_statistics(services: Services) -> Iterator[tuple[Key, float]]:
+    """Yield the figures that are exported without being kept in the history."""
+    ledger, ingress = services.ledger, services.ingress.statistics()
+    quorum, members = ledger.quorum(), ledger.state.active_members().values()
+    of_node = {
+        "requests_in_flight": ingress.in_flight,
+        "request_retries": ingress.retries,
+        "sql_connections": services.database.statistics().connections,
+        "unreadable_objects": services.census.lost,
+        "raft_is_leader": int(ledger.is_leader),
+        "raft_term": ledger.term,
+        "raft_proposals": ledger.proposals.statistics().proposals,
+        "raft_voters": len(quorum.voters),
+        "raft_voters_reached": len(quorum.reached),
+        "nodes": len(members),
+        "nodes_down": sum(state_of(services, member) == "down" for member in members),
+    }
+    for field, value in of_node.items():
+        yield (field, "", "", ""), value
+    for report in services.runner.reports():
+        yield ("app_restarts", report.app, report.replica_id, ""), report.restarts
+        yield ("app_healthy", report.app, report.replica_id, ""), int(report.health is ReplicaHealth.HEALTHY)

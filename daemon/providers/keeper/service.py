@@ -1,0 +1,54 @@
+"""The part of the keeper that every trusted node loads. It loads the rest when the node first has work."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from daemon.providers.keeper.duties import Duties
+    from daemon.providers.keeper.tasks import Tasks
+    from daemon.services import Services
+
+
+class Keeper:
+    def __init__(self) -> None:
+        self._duties: Duties | None = None
+        self._tasks: Tasks | None = None
+
+    async def run(self, services: Services) -> None:
+        while not _can_read_an_entry(services):
+            await services.pulse.wait_after(services.pulse.count)
+        from daemon.providers.keeper.duties import Duties
+
+        self._duties = Duties(services)
+        await self._duties.run()
+
+    def tasks(self, services: Services) -> Tasks:
+        if self._tasks is None:
+            from daemon.providers.keeper.tasks import Tasks
+
+            self._tasks = Tasks(services)
+        return self._tasks
+
+    def has_running_task(self) -> bool:
+        return self._tasks is not None and self._tasks.is_busy()
+
+    async def stop_unlocked_work(self) -> None:
+        """End the child processes that have the vault key, and wait until they are gone."""
+        if self._duties is not None:
+            await self._duties.stop_unlocked_work()
+        if self._tasks is not None:
+            await self._tasks.stop_all()
+
+    def warnings(self, services: Services) -> list[str]:
+        if not services.ledger.state.vault.entries:
+            return []
+        from daemon.providers.keeper.notices import rotation_warnings
+
+        failures = self._duties.warnings() if self._duties else []
+        return [*rotation_warnings(services.ledger.state), *failures]
+
+
+def _can_read_an_entry(services: Services) -> bool:
+    entries = services.ledger.state.vault.entries.values()
+    return any(services.identity.node_id in entry.keepers or services.vault_key.remaining_s() for entry in entries)

@@ -1,0 +1,227 @@
+"""The operations of `freecloud db shards`: an overview, `pin` and `forget`. They work on any trusted node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import msgpack
+
+from consensus.layout.table import PARTITIONS
+from daemon.api.views import find_member
+from daemon.sql.shards.cluster import Cluster
+from daemon.sql.shards.leading import propose_change
+from mesh.dataclass import dataclass
+from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
+from query.shards.messages import Measure, Sizes
+from query.shards.placing.facts import Facts
+from query.shards.placing.safety import available_copies, shard_warnings, valid_copies, wanted_copies
+from query.shards.shard_map import INSTANCE_PREFIX, Holder
+from query.shards.transitions import PINNED_MAX, Forget, Pin
+from query.store.refusals import CODE
+
+if TYPE_CHECKING:
+    from daemon.services import Services
+
+SEE = "see `freecloud db shards`"
+
+
+@dataclass(frozen=True, slots=True)
+class HolderOverview:
+    id: str
+    name: str  # a node's name, or pg:NAME
+    zone: str
+    state: str  # ok, unreachable, problem, damaged, draining, detaching or removed
+    detail: str  # why it is not ok
+    capacity_bytes: int
+    shards: int
+    incoming: int
+    rows: int | None  # None: it did not answer
+    bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ShardOverview:
+    number: int
+    name: str  # of a directory's shard; else ""
+    state: str  # ok, moving, degraded, unavailable, or buffered: all its rows are still in the store
+    holders: tuple[str, ...]  # by name, like the next two
+    incoming: tuple[str, ...]
+    pinned: tuple[str, ...]
+    rows: int | None  # of one copy, without the buffer; None: no holder answered
+    bytes: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    holders: tuple[HolderOverview, ...]
+    shards: tuple[ShardOverview, ...]
+    buffer_rows: int
+    buffer_bytes: int
+    buffer_bytes_max: int
+    warnings: tuple[str, ...]
+
+
+async def overview(services: Services, table: int = 0) -> Overview | None:
+    """Describe the shards, with the sizes of one table or of all. Return None if nothing was ever sharded.
+
+    This needs no quorum. It asks every holder that is not known to be down, and waits at most `cluster.ASK_S`.
+    """
+    if (cluster := await services.shards.between_entries(services)) is None:
+        return None
+    facts = await cluster.facts()
+    responses = await cluster.ask_all(facts, [one.id for one in facts.map.holders], Measure(table), Sizes)
+    sizes = {
+        holder: {shard: (rows, size) for shard, rows, size in msgpack.unpackb(response.shards)}
+        for holder, response in responses.items()
+        if isinstance(response, Sizes)
+    }
+    holders = [_holder(facts, one, sizes.get(one.id), responses[one.id]) for one in facts.map.holders]
+    return Overview(
+        tuple(sorted(holders, key=lambda holder: holder.name)),
+        _shards(facts, sizes),
+        facts.marks,
+        facts.buffer_bytes,
+        facts.buffer_bytes_max,
+        tuple(shard_warnings(facts)),
+    )
+
+
+def _holder(
+    facts: Facts, holder: Holder, sizes: dict[int, tuple[int, int]] | None, response: Sizes | str
+) -> HolderOverview:
+    candidate = facts.candidates.get(holder.id)
+    state, detail = "ok", ""
+    if candidate is None:
+        state = "removed"
+    elif isinstance(response, str):
+        state, detail = "unreachable", response
+    elif holder.problem:
+        state, detail = "problem", holder.problem
+    elif holder.lacking:
+        state, detail = "damaged", f"shards that it has lost: {len(holder.lacking)}"
+    elif candidate.is_detaching or candidate.is_draining:
+        state = "detaching" if candidate.is_detaching else "draining"
+    position = facts.map.holders.index(holder)
+    held = sum(position in place.holders for place in facts.map.all_places().values())
+    return HolderOverview(
+        holder.id,
+        facts.name(holder.id),
+        candidate.zone if candidate else "",
+        state,
+        detail,
+        holder.weight << 20,
+        held,
+        len(facts.map.assigned(holder.id)) - held,
+        None if sizes is None else sum(rows for rows, _ in sizes.values()),
+        None if sizes is None else sum(size for _, size in sizes.values()),
+    )
+
+
+def _shards(facts: Facts, sizes: dict[str, dict[int, tuple[int, int]]]) -> tuple[ShardOverview, ...]:
+    names, pins = {one.number: one.name for one in facts.map.named}, facts.map.pinned()
+    available, wanted = available_copies(facts), wanted_copies(facts)
+    found = []
+    for shard, place in facts.map.all_places().items():
+        holders = facts.map.ids(place.holders)
+        incoming = [one for one in facts.map.ids(place.target) if one not in holders]
+        measured = [sizes[one].get(shard, (0, 0)) for one in available[shard] if one in sizes]
+        if place.floor and not measured:
+            state = "unavailable"
+        elif incoming:
+            state = "moving"
+        else:
+            state = "buffered" if not place.floor else "degraded" if len(measured) < wanted[shard] else "ok"
+        rows, size = max(measured) if measured else (None, None) if place.floor else (0, 0)
+        held, coming, pinned = (tuple(sorted(map(facts.name, ids))) for ids in (holders, incoming, pins.get(shard, ())))
+        found.append(ShardOverview(shard, names.get(shard, ""), state, held, coming, pinned, rows, size))
+    return tuple(found)
+
+
+async def pin(services: Services, shard: str, holders: Sequence[str], *, deadline: float) -> tuple[str, ...]:
+    """Restrict a named shard to these holders, or to none in particular, and return their names.
+
+    The shard gets up to three copies among them. It moves after this returns.
+
+    Raises:
+        MissingError: The shard or a holder does not exist.
+        RefusedError: A holder cannot store shards.
+        UsageError: There are too many holders.
+    """
+    facts = await (await _cluster(services, deadline)).facts()
+    if all(one.name != shard for one in facts.map.named):
+        raise MissingError(f"no shard is named {shard!r}", why="names come from a table's shard_map", hint=SEE)
+    ids = sorted({_holder_id(services, facts, name) for name in holders})
+    if len(ids) > PINNED_MAX:
+        raise UsageError(f"cannot pin a shard to {len(ids)} holders", why=f"the limit is {PINNED_MAX}")
+    await propose_change(services, Pin(shard, tuple(ids)), deadline)
+    names = tuple(sorted(map(facts.name, ids)))
+    services.events.add("shards.pinned", f"shard {shard} is pinned to {', '.join(names) or 'no holder in particular'}")
+    return names
+
+
+def _holder_id(services: Services, facts: Facts, name: str) -> str:
+    """Resolve a node's name or id, or an instance's name with or without its prefix."""
+    instance = INSTANCE_PREFIX + name.removeprefix(INSTANCE_PREFIX)
+    is_node = any(one.name == name and one.is_node for one in facts.candidates.values())
+    if instance in facts.candidates and not is_node:
+        holder = instance
+    elif name == instance:
+        raise MissingError(f"no instance named {name!r} is attached as a holder", hint="see the view db_instances")
+    else:
+        holder = find_member(services, name).node_id
+    if all(one.id != holder or one.is_draining for one in facts.usable()):
+        why = "a holder is an attached instance, or a trusted node that may vote, and is not draining or detaching"
+        raise RefusedError(f"{name} cannot store shards", why=why, code="shards.holder")
+    return holder
+
+
+async def forget(services: Services, shards: Sequence[str] | None, *, deadline: float) -> tuple[int, ...]:
+    """Give up the rows of shards without a valid, reachable copy, so that they can be used again. Return their numbers.
+
+    Args:
+        shards: Numbers or names; None: every such shard.
+
+    Raises:
+        MissingError: A shard does not exist.
+        RefusedError: A shard has a valid copy; nothing was changed.
+        ConflictError: The shard map changed meanwhile; nothing was changed.
+    """
+    cluster = await _cluster(services, deadline)
+    facts = await cluster.facts()
+    chosen = None if shards is None else {_shard_number(facts, shard): shard for shard in shards}
+    reports = await cluster.reports(facts)
+    places = facts.map.all_places()
+    lost = {shard for shard, place in places.items() if place.floor and not valid_copies(facts, shard, reports)}
+    for shard, name in (chosen or {}).items():
+        if shard not in lost:
+            holders = ", ".join(sorted(map(facts.name, valid_copies(facts, shard, reports))))
+            why = f"it has a valid copy on {holders}" if places[shard].floor else "all its rows are in the buffer"
+            raise RefusedError(f"cannot forget shard {name}", why=why, code="shards.not-lost")
+    numbers = tuple(sorted(lost if chosen is None else chosen))
+    if numbers:
+        try:
+            await propose_change(services, Forget(facts.map.version, numbers), deadline)
+        except FreecloudError as error:
+            if error.stable_code != f"{CODE}40001":
+                raise
+            raise ConflictError("the shards moved while their copies were checked", hint="try again") from error
+        services.events.add("shards.lost", f"shards whose rows were given up: {len(numbers)}")
+    return numbers
+
+
+def _shard_number(facts: Facts, shard: str) -> int:
+    """Resolve a name or a number. A name takes precedence."""
+    numbers = {str(number): number for number in facts.map.all_places()}
+    numbers |= {one.name: one.number for one in facts.map.named}
+    if shard not in numbers:
+        why = f"a shard has a name, or a number from 0 to {PARTITIONS - 1}"
+        raise MissingError(f"shard {shard!r} does not exist", why=why, hint=SEE)
+    return numbers[shard]
+
+
+async def _cluster(services: Services, deadline: float) -> Cluster:
+    await services.ledger.read_barrier(deadline=deadline)
+    if (cluster := await services.shards.between_entries(services)) is None:
+        raise MissingError("there are no shards", hint="create a table `WITH (shard_key = COLUMN)`")
+    return cluster

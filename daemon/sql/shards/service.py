@@ -1,0 +1,77 @@
+"""The part of sharding that every trusted node loads. It loads the rest once the store has a sharded table."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.ledger.leadership import Term, while_leading
+from mesh.errors import DamagedError
+
+if TYPE_CHECKING:
+    from consensus.fsm.sqlite_part import SqlitePart
+    from consensus.ledger.records import Member
+    from daemon.services import Services
+    from daemon.sql.shards.calls import ShardCalls
+    from daemon.sql.shards.cluster import Cluster
+    from mesh.names import NodeId
+    from query.store.tables import StoreTables
+
+LOOK_S = 0.5
+"""A leader looks for the first sharded table at most this often, and only after an entry was applied."""
+
+
+class Shards:
+    def __init__(self, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
+        self._store, self._calls = store, calls
+        self._cluster: Cluster | None = None
+
+    def cluster(self, services: Services) -> Cluster | None:
+        """Return the access to the shards, or None if this node's store has never had a sharded table."""
+        store = self._store
+        if self._cluster is None and store.applied and not store.wanted and not store.is_changing:
+            with store.reading() as tables:
+                is_used = tables.connection.table_exists(None, "shard_map")
+            if is_used:
+                from daemon.sql.shards.cluster import Cluster
+
+                self._cluster = Cluster(services, store, self._calls)
+        return self._cluster
+
+    async def between_entries(self, services: Services) -> Cluster | None:
+        """Return `cluster` after any long entry that is being applied."""
+        while self._cluster is None and self._store.is_changing:  # noqa: ASYNC110 - the store has no signal for this
+            await trio.sleep(LOOK_S / 10)
+        return self.cluster(services)
+
+    async def run(self, services: Services) -> None:
+        """Coordinate the shards whenever this node leads. A damaged store ends this task, and the node."""
+        with suppress(DamagedError):
+            await while_leading(services.ledger, services.pulse.reader(), partial(self._lead, services))
+
+    async def _lead(self, services: Services, term: Term) -> None:
+        while term.is_current():
+            applied = services.ledger.state.applied
+            if (cluster := await self.between_entries(services)) is None:
+                await services.ledger.wait_index(applied + 1, deadline=inf)
+                await trio.sleep(LOOK_S)
+            else:
+                from daemon.sql.shards.leading import Leadership
+
+                await Leadership(services, cluster, term).run()
+
+    def warnings(self, services: Services) -> list[str]:
+        return [] if (cluster := self.cluster(services)) is None else cluster.warnings()
+
+    def left_on(self, services: Services, member: Member) -> int:
+        """Count the shards that have yet to be copied from a draining node."""
+        return 0 if (cluster := self.cluster(services)) is None else cluster.left_on(member)
+
+    async def check_removal(self, services: Services, member: Member) -> frozenset[NodeId]:
+        """See `Cluster.check_removal`."""
+        cluster = await self.between_entries(services) if member.trusted else None
+        return frozenset() if cluster is None else await cluster.check_removal(member)

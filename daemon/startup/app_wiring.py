@@ -1,0 +1,451 @@
+"""What a node does for people once it is in its mesh: runs their apps, brings requests to them, answers the API.
+
+The wiring of it, top to bottom, as `daemon.startup.node` is the wiring of all that the mesh needs. It is a third of the
+program, so it is loaded while the others hear of this node already.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from daemon.api.app import Api
+from daemon.apps.autoscaling.service import AutoscalingService
+from daemon.apps.domains.service import Domains
+from daemon.backup.schedule.service import BackupScheduler
+from daemon.base.clock import wall_ms
+from daemon.cluster.handover import Succession
+from daemon.cluster.leaders_clock import LeadersClock
+from daemon.cluster.own_record import OwnRecord
+from daemon.cluster.shutdown import Parting
+from daemon.config.config import is_loopback, split_address
+from daemon.config.listeners import trio_listener
+from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_replicas, hit_in_ingress
+from daemon.config.tls import ApiTls
+from daemon.edge.gateway.settings import gateway_notices
+from daemon.edge.gateway.trusted import make_ingress
+from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.remote_apps import RemoteApps
+from daemon.edge.untrusted.sponsoring import Sponsoring
+from daemon.files.cdn.service import Cdn
+from daemon.files.remotes.service import RemoteService
+from daemon.files.s3.service import S3Service, with_buckets
+from daemon.monitoring.alerts.service import AlertService
+from daemon.monitoring.events.headroom import Headroom, disk_in_use
+from daemon.monitoring.events.replica_events import watch_replicas
+from daemon.monitoring.export.service import Exports
+from daemon.monitoring.export.tracing import follow_destinations
+from daemon.monitoring.metrics.collector import Collector
+from daemon.monitoring.metrics.recorder import Recorder
+from daemon.providers.keeper.service import Keeper
+from daemon.secrets.unlocked import UnlockedKey
+from daemon.services import Services
+from daemon.sql.app_databases import AppDatabases
+from daemon.sql.database import Database, DatabaseSecrets
+from daemon.sql.instances import Instances
+from daemon.sql.lock_tunnels import LockTunnels
+from daemon.sql.shards.calls import ShardCalls
+from daemon.sql.shards.service import Shards
+from daemon.sql.sql_access import SQL_TLS, here, owners_password
+from daemon.sql.sql_salt import SqlSalt
+from daemon.sql.tunnel_landing import TunnelLanding
+from daemon.startup.confinement import Confinement
+from daemon.startup.mesh_side import MeshSide
+from daemon.startup.storage_wiring import Filing
+from mesh.http.asgi import serve_asgi
+from mesh.http.messages import HttpRefused
+from mesh.job import Jobs
+from mesh.loop.allocator import memory_in_use
+from mesh.names import NodeId
+from mesh.peers.link_report import register_link_report
+from query.store.upkeep import Upkeep
+from scheduler.agent.runner import Runner, RunnerConfig, folders_under
+from scheduler.app_exec import AppExec
+from scheduler.app_logs import AppLogs
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
+from scheduler.ingress.detour import register_detour, way_round
+from scheduler.ingress.factors import cost_factors
+from scheduler.ingress.following import RouteFollower
+from scheduler.ingress.landing import register_landing
+from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.routes import RouteTable
+from scheduler.ingress.upstreams import MeshUpstreams
+from scheduler.leader import SchedulerLeader
+from scheduler.runtimes.process import ProcessRuntime
+from scheduler.runtimes.refusing import RefusingRuntime, no_rung
+from scheduler.service import Scheduler, holders_first
+from storage.objects.versions import Versions
+
+READMISSION_S = 10.0
+"""A node that waits to be readmitted leaves HTTP requests queued for this long, and then answers them with 503."""
+
+
+class Serving:
+    """The parts that apps and people need, on one start of a node. Made once; nothing runs before it is started."""
+
+    def __init__(self, mesh: MeshSide, confinement: Confinement) -> None:
+        self._mesh = mesh
+        self._me = mesh.identity.node_id
+        self._confinement = confinement
+        self._headroom = Headroom(
+            mesh.config.limits, memory=memory_in_use, disk=lambda: disk_in_use(mesh.home), note=mesh.events.add
+        )
+        self._jobs = Jobs()
+        self._ingress_runs = self._runs_apps = False
+        self._make_apps()
+        self._make_ingress()
+        self._filing = Filing(
+            self._me,
+            mesh.home,
+            ledger=mesh.ledger,
+            groups=mesh.groups,
+            gossip=mesh.gossip,
+            peers=mesh.peers,
+            server=mesh.server,
+            secrets=mesh.secrets,
+            check_copy=self._headroom.check_copy,
+            free_bytes=lambda: self._headroom.disk_use().free_bytes,
+            limits=mesh.config.limits,
+            pulse=mesh.pulse,
+            jobs=self._jobs,
+            note=mesh.events.add,
+            is_first_start=mesh.boot_counter == 1,
+        )
+        self._sponsoring = Sponsoring(
+            self._me,
+            mesh.ledger,
+            mesh.peers,
+            beat=mesh.pulse.beat,
+            wait=mesh.pulse.reader(),
+            note=mesh.events.add,
+            is_resting=self._sleep.is_away,
+        )
+        self._database = self._make_database()
+        self._metrics = self._make_metrics()
+        self._make_voices()
+        self.api_tls = ApiTls(mesh.config, mesh.identity, mesh.listeners.addresses)
+        self._api = self._make_api()
+        self.parting = Parting(
+            ledger=mesh.ledger,
+            gossip=mesh.gossip,
+            runner=self._runner,
+            groups=confinement.groups,
+            ingress=self._ingress,
+            local=self._local,
+            note=mesh.events.add,
+        )
+
+    async def start_apps(self, nursery: trio.Nursery) -> None:
+        """Run what belongs here, and bring requests to it."""
+        await self._bundles.open_store()
+        await nursery.start(self._runner.run)
+        tasks = self._mesh.tasks
+        tasks.start("domains", self._domains.run)
+        await self._domains.started.wait()
+        self._runs_apps = True
+        await self._start_ingress(nursery)
+        await nursery.start(self._routes.run)
+        nursery.start_soon(self._own.run)
+        nursery.start_soon(self._remote_apps.run)
+        nursery.start_soon(self._leader.run)
+        tasks.start("autoscaling", partial(self._autoscaling.run, self._api.services))
+        views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
+        tasks.start("replica events", partial(watch_replicas, views, wait, note))
+        nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
+
+    async def _start_ingress(self, nursery: trio.Nursery) -> None:
+        if self._ingress_runs:
+            return
+        self._ingress_runs = True
+        listeners = self._mesh.listeners
+        https = listeners.https
+        tls = None if https is None else {trio_listener(https): self._domains.certificates.listener_context()}
+        await nursery.start(self._ingress.run, [trio_listener(listeners.ingress)], tls)
+
+    async def _start_ingress_late(self, nursery: trio.Nursery) -> None:
+        await trio.sleep(READMISSION_S)
+        if not self._api.services.is_ending():
+            await self._start_ingress(nursery)
+
+    def _ingress_refusal(self) -> HttpRefused | None:
+        if self._runs_apps:
+            return self._headroom.refusal()
+        why = "the mesh has not readmitted it yet"
+        return HttpRefused("this node is not ready", status=503, why=why, code="not-ready")
+
+    def gateway_notices(self) -> list[str]:
+        mesh, record = self._mesh, self._mesh.ledger.state.mesh
+        return gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
+
+    async def start_api(self, nursery: trio.Nursery) -> None:
+        """Answer people and their programs, and hold files for others."""
+        if self._mesh.config.network.public_url:  # a node that is not readmitted yet may get its links only there
+            await self._start_ingress(nursery)
+        elif not self._ingress_runs:
+            nursery.start_soon(self._start_ingress_late, nursery)
+        await nursery.start(self._filing.run)
+        services, tasks = self._api.services, self._mesh.tasks
+        tasks.start("sleep", self._sleep.run)
+        nursery.start_soon(self._sponsoring.run)
+        nursery.start_soon(self._api.watch_members)
+        nursery.start_soon(self._vault_key.run)
+        tasks.start("keeper", partial(services.keeper.run, services))
+        tasks.start("export", partial(services.exports.run, services))
+        tasks.start("CDN", partial(services.cdn.run, services))
+        tasks.start("remotes", partial(services.remotes.run, services))
+        tasks.start("tracing", partial(follow_destinations, self._api))
+        await trio.lowlevel.checkpoint()
+        listeners = self._mesh.listeners
+        await nursery.start(self.api_tls.run)
+        tls = self.api_tls.choose if self.api_tls.is_enabled else None
+        http = [trio_listener(listeners.http)]
+        limits, room = for_api(self._mesh.config.limits), self._headroom
+        by_tcp = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
+        server = await nursery.start(by_tcp, self._api, http)
+        self._mesh.refusals.ask_http(server.statistics)
+        self._mesh.refusals.ask_http(self._ingress.http_statistics)
+        self._mesh.refusals.ask_limits(lambda: hit_in_ingress(self._ingress.accounts.statistics()))
+        self._mesh.refusals.ask_reached(self._ingress.reached)
+        self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
+        unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
+        self.parting.servers += [server, unix, await nursery.start(S3Service(self._api.services).run, listeners.s3)]
+        nursery.start_soon(self._database.run)
+        tasks.start("shards", partial(services.shards.run, services))
+        self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
+        self._mesh.refusals.ask_limits(self._database.limits_hit)
+        self._mesh.refusals.ask_reached(self._database.limits_reached)
+        nursery.start_soon(Upkeep(self._mesh.store).run)
+        nursery.start_soon(self._headroom.watch, self._mesh.ledger)
+        nursery.start_soon(self._mesh.refusals.watch)
+        tasks.start("metrics", self._metrics.run)
+        tasks.start("alerts", partial(services.alerts.run, services))
+        tasks.start("backups", partial(services.backups.run, services))
+
+    # --- apps -----------------------------------------------------------------------------------------------
+
+    def _make_apps(self) -> None:
+        mesh = self._mesh
+        self._bundles = BundleStore(
+            mesh.home.bundles,
+            key=mesh.identity.derive_key("bundles"),
+            on_new=lambda: self._own.changed(),
+            bytes_max=mesh.config.limits.bundle_mib << 20,
+            unpacked=for_archives(mesh.config.limits),
+        )
+        self._exchange = BundleExchange(
+            self._bundles, mesh.peers, mesh.server, self._holders, self._headroom.check_copy
+        )
+        self._local = LocalReplicas(lambda replica, index: self._runner.local_port(replica, index))
+        self._app_databases = AppDatabases(
+            mesh.ledger, mesh.secrets, mesh.home.sql_socket, here(mesh.listeners.addresses["sql"])
+        )
+        self._runner = self._make_runner()
+        self._logs = AppLogs(mesh.home.logs, mesh.peers, self._living, lambda: mesh.ledger.state)
+        self._logs.register(mesh.server)
+        self._exec = AppExec(self._runner.replica, mesh.peers)
+        self._exec.register(mesh.server)
+        self._scheduler = Scheduler(
+            self._me,
+            ledger=mesh.ledger,
+            sights=mesh.views.view,
+            store=self._bundles,
+            exchange=self._exchange,
+            now_ms=wall_ms,
+        )
+        self._leader = SchedulerLeader(
+            mesh.ledger,
+            sights=mesh.views.view,
+            wait=mesh.pulse.reader(),
+            note=mesh.events.add,
+            rebalance_after_s=mesh.config.limits.rebalance_after_s,
+        )
+        self._autoscaling = AutoscalingService(mesh.server)
+        self._remote_apps = RemoteApps(
+            mesh.ledger, mesh.peers, mesh.server, mesh.views, self._exchange, mesh.secrets, mesh.pulse, mesh.events.add
+        )
+        self._sleep = SleepService(
+            mesh.ledger, mesh.peers, mesh.views, self._remote_apps, mesh.config.limits, mesh.pulse, mesh.events.add
+        )
+        mesh.refusals.ask_reached(self._sleep.limits_reached)
+
+    def _make_runner(self) -> Runner:
+        mesh, groups = self._mesh, self._confinement.groups
+        member = mesh.ledger.state.members.get(self._me)
+        zone = mesh.config.zone or (member.zone if member else "")
+        probed = self._confinement.probed.sandbox
+        sandbox = probed or no_rung(self._me)
+        addresses, name = mesh.listeners.addresses, member.name if member else mesh.name
+        database, s3 = split_address(addresses["sql"])[1], split_address(addresses["s3"])[1]
+        limits = mesh.config.limits
+        return Runner(
+            RunnerConfig(self._me, name, zone, database, for_replicas(limits), s3, limits.http_answer_s),
+            ledger=mesh.ledger,
+            bundles=self._exchange,
+            runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
+            sandbox=sandbox,
+            folders=folders_under(mesh.home.root),
+            open_secrets=with_buckets(self._app_databases.open_secrets, mesh.config, addresses),
+            on_change=self._apps_changed,
+            rng=mesh.rng,
+            wait_idle=self._local.wait_idle,
+        )
+
+    def _make_ingress(self) -> None:
+        mesh = self._mesh
+        detour = way_round(mesh.gossip.view, mesh.peers, mesh.rng)
+        upstreams = MeshUpstreams(self._me, mesh.peers, self._local, detour)
+        self._ingress = make_ingress(
+            mesh.config,
+            mesh.listeners.addresses,
+            upstreams,
+            ledger=mesh.ledger,
+            peers=mesh.peers,
+            server=mesh.server,
+            headroom=self._headroom,
+            shed=self._ingress_refusal,
+            rng=mesh.rng,
+        )
+        register_landing(mesh.server, self._local)
+        register_detour(mesh.server, mesh.peers, self._local)
+        register_link_report(mesh.server, mesh.peers)
+        self._ingress.set_wake(self._sleep.wake_for_request)
+        self._routes = RouteFollower(
+            self._me,
+            mesh.ledger,
+            mesh.views,
+            self._runner.reports,
+            self._set_routes,
+            lambda: mesh.ledger.state.sleep.nodes,
+        )
+        self._domains: Domains = Domains(
+            self._me,
+            mesh.config.domains,
+            mesh.listeners.addresses,
+            ledger=mesh.ledger,
+            sealed=mesh.secrets,
+            publish=self._ingress.set_names,
+            is_gateway=bool(mesh.config.network.public_url),
+            note=mesh.events.add,
+        )
+
+    def _set_routes(self, routes: RouteTable) -> None:
+        members, views = self._mesh.ledger.state.members, self._mesh.views.view()
+        self._ingress.balancer.set_factors(cost_factors(routes.targets(), self._me, members, views))
+        self._ingress.set_routes(routes)
+
+    def _holders(self, bundle: str) -> list[NodeId]:
+        return holders_first(self._me, bundle, self._mesh.ledger.state.releases, self._mesh.gossip.view())
+
+    def _living(self) -> frozenset[str]:
+        return frozenset(report.replica_id for report in self._runner.reports())
+
+    def _apps_changed(self) -> None:
+        self._own.changed()
+        self._routes.wake()
+        self._mesh.pulse.beat()
+
+    def _make_database(self) -> Database:
+        mesh = self._mesh
+        listeners = (mesh.listeners.sql_unix, mesh.listeners.sql)
+        pem = "" if is_loopback(mesh.listeners.addresses["sql"]) else mesh.identity.derive_pem(SQL_TLS)
+        salt = SqlSalt(mesh.ledger, mesh.keys, mesh.secrets, mesh.identity.derive_key("sql-salt"))
+        self._instances = Instances(mesh.ledger, mesh.store, mesh.secrets)
+        password = owners_password(mesh.identity)
+        secrets = DatabaseSecrets(mesh.store_key, password, salt.value, salt.keep, pem, self._instances.send_urls)
+        TunnelLanding(mesh.ledger, mesh.server, mesh.listeners.sql)
+        locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
+        calls = self._shard_calls = ShardCalls(self._me, mesh.home.shards, mesh.shards_key, mesh.peers, mesh.server)
+        return Database(listeners, mesh.ledger, mesh.store, locks, calls, secrets, mesh.config.limits, mesh.events.add)
+
+    # --- what others are told -------------------------------------------------------------------------------
+
+    def _make_metrics(self) -> Recorder:
+        mesh = self._mesh
+        collector = Collector(mesh.home, mesh.ledger, self._runner, self._ingress, self._database, self._filing)
+        return Recorder(collector, mesh.home.metrics, mesh.server, mesh.events.add)
+
+    def _make_voices(self) -> None:
+        mesh = self._mesh
+        self._own = OwnRecord(
+            mesh.config,
+            self._me,
+            mesh.boot_counter,
+            mesh.listeners.addresses,
+            self._confinement.probed.rung,
+            gossip=mesh.gossip,
+            ledger=mesh.ledger,
+            bundles=self._bundles,
+            reports=self._runner.reports,
+            replicas=self._runner.replicas,
+            note=mesh.events.add,
+        )
+        mesh.refusals.ask_limits(lambda: {"limit.record": self._own.too_large})
+
+    def _make_api(self) -> Api:
+        mesh = self._mesh
+        self._vault_key = UnlockedKey(lambda: mesh.ledger.state.vault.header, mesh.events.add, mesh.pulse.beat)
+        return Api(self._make_services(mesh))
+
+    def _make_services(self, mesh: MeshSide) -> Services:
+        return Services(
+            config=mesh.config,
+            home=mesh.home,
+            headroom=self._headroom,
+            identity=mesh.identity,
+            addresses=mesh.listeners.addresses,
+            api_tls=self.api_tls,
+            peers=mesh.peers,
+            gossip=mesh.gossip,
+            address_book=mesh.address_book,
+            own_record=self._own,
+            views=mesh.views,
+            ledger=mesh.ledger,
+            groups=mesh.groups,
+            group_recovery=mesh.group_recovery,
+            succession=Succession(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
+            leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
+            keys=mesh.keys,
+            vault_key=self._vault_key,
+            keeper=Keeper(),
+            bundles=self._bundles,
+            bundle_exchange=self._exchange,
+            scheduler=self._scheduler,
+            runner=self._runner,
+            logs=self._logs,
+            app_databases=self._app_databases,
+            exec=self._exec,
+            ingress=self._ingress,
+            domains=self._domains,
+            files=self._filing.files,
+            chunks=self._filing.chunks,
+            debts=self._filing.debts,
+            census=self._filing.census,
+            versions=Versions(self._filing.files),
+            database=self._database,
+            shards=Shards(mesh.store, self._shard_calls),
+            instances=self._instances,
+            expirer=self._filing.expirer,
+            rekey=self._filing.rekey,
+            reclaim=self._filing.reclaim,
+            sponsoring=self._sponsoring,
+            sleep=self._sleep,
+            guest_copies=self._filing.guest_copies,
+            jobs=self._jobs,
+            metrics=self._metrics,
+            alerts=AlertService(),
+            remotes=RemoteService(mesh.server, self._filing.copies),
+            exports=Exports(mesh.server),
+            cdn=Cdn(mesh.server),
+            backups=BackupScheduler(mesh.server),
+            events=mesh.events,
+            refusals=mesh.refusals,
+            pulse=mesh.pulse,
+            tasks=mesh.tasks,
+            sandbox=self._confinement.probed.rung,
+            sandbox_report=self._confinement.report,
+            not_named=mesh.not_named,
+            stop=mesh.stop,
+            is_ending=mesh.is_ending,
+        )

@@ -1,0 +1,459 @@
+"""One node, from its configuration to its end: the wiring, top to bottom.
+
+It reads as a table of contents. Nothing is decided here; each part is made, told whom to talk to, and run in one
+nursery that ends with the node.
+"""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import os
+import random
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.fsm.parts import RestingPart
+from consensus.groups.directory import GroupRecord
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
+from consensus.ledger.boot import mark_of
+from consensus.ledger.duty_loop import DutyLoop
+from consensus.ledger.leader_duties import KeyMaker
+from consensus.ledger.ledger import Ledger
+from consensus.log.disk import RealDisk
+from consensus.log.log_store import LogStore
+from consensus.log.snapshot_store import SnapshotStore
+from consensus.timing import TIMINGS
+from daemon.base.changes import Pulse
+from daemon.base.clock import wall_ms
+from daemon.base.tasks import BackgroundTasks
+from daemon.cluster.discovery.relocation import AddressChanged, watch_addresses
+from daemon.cluster.eviction import Hearsay
+from daemon.cluster.fencing import NotTrusted
+from daemon.cluster.founding import founding_entry, new_mesh_id
+from daemon.cluster.join_handler import Desk, secret_handler
+from daemon.cluster.joining import belong, identity_of, renamed_notice
+from daemon.cluster.ledger_sync import InStep
+from daemon.cluster.membership import MeshFile, others_in, trusted_peers
+from daemon.cluster.registration import MEMORY_GONE, Registration
+from daemon.cluster.rejoin import portrait_of
+from daemon.cluster.shutdown import Leaving, ending_signals, signalled
+from daemon.cluster.views import MemberViews, group_facts, with_names
+from daemon.cluster.webrtc import make_webrtc
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.listeners import Listeners, keep_addresses, trio_listener
+from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
+from daemon.edge.gateway.addresses import own_addresses
+from daemon.monitoring.events.events import EventLog
+from daemon.monitoring.events.ledger_events import LedgerStory
+from daemon.monitoring.events.log import Journal
+from daemon.monitoring.events.ready import Ready, say
+from daemon.monitoring.events.refusals import Refusals
+from daemon.secrets.bucket_keys import reseal
+from daemon.secrets.keys import GOSSIP, KeyHolder, new_generation
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.version import FEATURE_LEVEL, VERSION
+from gossip.seal import GossipKey, KeyRing
+from gossip.service import Gossip, GossipConfig
+from mesh.errors import FencedError, FreecloudError
+from mesh.link.hello import Hello
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.security.trust import TrustStore
+from query.store.entries import PART as SQL_PART
+from query.store.tables import open_store
+from storage.index.index_rules import PART, part_of
+from storage.index.index_tables import open_index
+
+if TYPE_CHECKING:
+    from daemon.startup.app_wiring import Serving
+
+FOUND_S = 10.0
+"""To make a mesh of one."""
+
+
+class Node:
+    """The parts of one start of a node.
+
+    Args:
+        story: What came before this start and should be told with it; "" for nothing.
+    """
+
+    def __init__(self, config: Config, home: Home, listeners: Listeners, ready: Ready, story: str = "") -> None:
+        self._config = config
+        self._timing = TIMINGS[config.network.timing]
+        self._home = home
+        self._listeners = listeners
+        self._ready = ready
+        self._rng = random.Random()
+        self._events = EventLog(wall_ms, config.limits.event_queue)
+        self._refusals = Refusals(self._events.add)
+        self._story = [story] if story else []
+        self._renamed = ""
+        self._pulse = Pulse()
+        self._tasks = BackgroundTasks(self._events.add)
+        self._stop = trio.Event()
+        self._leaving = Leaving.FOR_GOOD
+        self._failure: FreecloudError | None = None
+        self.identity = identity_of(home, config.passphrase)
+
+    async def run(self, learned: dict[NodeId, str]) -> None:
+        """Everything, in the order in which it can be: memory, mesh, agreement, apps, API. See `AddressBook`."""
+        await self._open_memory()
+        self._make_mesh()
+        self._make_ledger(learned)
+        self._make_groups()
+        webrtc = make_webrtc(self.identity.node_id, self._config.network, self._peers, self._server, self._ledger)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_signals)
+            await nursery.start(self._tasks.run)
+            await nursery.start(webrtc.run)
+            nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
+            await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
+            await self._start_ledger(nursery)
+            self._reach_out()
+            self._follow_addresses(nursery)
+            if not self._registration.is_unsure:
+                await nursery.start(self._gossip.run, self._listeners.gossip)
+            serving = await self._prepare_serving()
+            if self._registration.is_unsure:
+                nursery.start_soon(self._take_part_once_named, serving, nursery)
+            else:
+                await serving.start_apps(nursery)
+            await serving.start_api(nursery)
+            await self._registration.wait(self._ledger, self._ready.waits)
+            self._ledger_story.begin()
+            if not self._stop.is_set():
+                self._tell_ready(serving)
+            await self._stop.wait()
+            await serving.parting.say_goodbye(self._leaving)
+            nursery.cancel_scope.cancel()
+        if self._failure is not None:
+            raise self._failure
+
+    # --- memory and membership ------------------------------------------------------------------------------
+
+    async def _open_memory(self) -> None:
+        """The log, this start's number, and the mesh that this home belongs to."""
+        home = self._home
+        self._log = await trio.to_thread.run_sync(
+            lambda: LogStore.open(RealDisk(home.log), self.identity.derive_key("log"), random_bytes=os.urandom)
+        )
+        self._index = await trio.to_thread.run_sync(
+            lambda: open_index(home.parts / PART, self._part_key(PART), has_others=self._has_others)
+        )
+        self._store = await trio.to_thread.run_sync(
+            lambda: open_store(home.parts / SQL_PART, self._part_key(SQL_PART), has_others=self._has_others)
+        )
+        portrait = portrait_of(self._config, home, self._listeners.addresses["mesh"])
+        self._registration = await trio.to_thread.run_sync(
+            Registration, home, self.identity.node_id, self._log, portrait
+        )
+        self._boot, remembers = self._registration.boot, not self._log.is_empty
+        self._belongs: MeshFile | None = await belong(
+            self._config, home, self.identity, self._boot, self._listeners, self._ready, remembers=remembers
+        )
+        if self._belongs is not None and self._belongs.is_guest:
+            self._log.close()
+            self._index.rest()
+            self._store.rest()
+            raise NotTrusted
+        await trio.to_thread.run_sync(keep_addresses, self._config, home, self._listeners.addresses)
+        if self._registration.hear(self._belongs.members if self._belongs else ()) and not self._story:
+            self._story.append(MEMORY_GONE)
+        for text in self._story:
+            self._events.add("node.memory", text)
+        if self._belongs is not None and self._registration.named.is_set():  # by the welcome of a joiner
+            self._renamed = renamed_notice(self._config.name, self._belongs.name)
+        # No mesh file may also mean that a first start was cut short; what the log holds then is looked at again.
+        self._founding = self._belongs is None
+        self._mesh_id = self._belongs.mesh_id if self._belongs else new_mesh_id()
+
+    def _part_key(self, part: str) -> bytes:
+        """What its file is sealed under; another memory's does not open."""
+        return self.identity.derive_key(f"part:{part}:{self._log.store_id.hex()}")
+
+    # --- mesh and gossip ------------------------------------------------------------------------------------
+
+    def _make_mesh(self) -> None:
+        belongs = self._belongs
+        self._trust = TrustStore()
+        if belongs is not None:
+            self._trust.update(trusted_peers({member.node_id: member for member in belongs.members}, frozenset()))
+        self._server = RpcServer(complete=False, keep_up=self._keep_up)
+        self._peers = Peers(
+            self.identity,
+            self._trust,
+            self._server,
+            self._hello,
+            rng=self._rng,
+            on_stranger=self._on_stranger,
+            on_last_word=lambda node_id, word: self._hearsay.take(node_id, word),
+            config=for_links(self._config.limits),
+            handshakes=for_handshakes(self._config.limits),
+        )
+        self._keys = KeyHolder(self.identity)
+        known = {(key.purpose, key.generation): key for key in belongs.keys} if belongs else {}
+        ring = self._keys.ring(known, GOSSIP)
+        self._gossip = Gossip(
+            GossipConfig(
+                address=self._config.advertise or self._listeners.addresses["mesh"],
+                profile=self._timing.gossip,
+                exchanges_max=self._config.limits.gossip_exchanges,
+            ),
+            self.identity,
+            boot_counter=self._boot.counter,
+            boot_nonce=self._boot.nonce,
+            keyring=KeyRing(tuple(GossipKey(generation, key) for generation, key in ring)),
+            peers=self._peers,
+            rng=self._rng,
+            clock=wall_ms,
+        )
+        self._gossip.register(self._server)
+        self._views = MemberViews(self._gossip)
+        self._refusals.ask_gossip(self._gossip)
+        self._refusals.ask_links(self._peers, self._server)
+        self._refusals.ask_limits(lambda: {"limit.event-queue": self._events.lagged})
+        if belongs is not None:
+            self._gossip.set_members({one.node_id: one.public_key for one in belongs.members if one.trusted})
+            for member in belongs.members:
+                if member.node_id != self.identity.node_id:
+                    self._peers.set_addresses(member.node_id, member.addresses)
+                    self._gossip.set_addresses(member.node_id, member.addresses)
+
+    def _hello(self) -> Hello:
+        mesh = self._ledger.state.mesh
+        return Hello(
+            mesh_id=self._mesh_id,
+            node_id=self.identity.node_id,
+            epoch=mesh.epoch if mesh else 1,
+            ledger_index=self._ledger.state.applied,
+            store_id=self._boot.store_id,
+            boot_counter=self._boot.counter,
+            boot_nonce=self._boot.nonce,
+            program_version=VERSION,
+            feature_level=FEATURE_LEVEL,
+            addresses=own_addresses(self._config, self._listeners.addresses["mesh"]),
+        )
+
+    async def _keep_up(self, caller: Caller) -> None:
+        hello = self._peers.hello_of(caller.node_id)
+        if hello is not None and self._ledger.state.is_complete:  # else it stands still, and holds files all the same
+            await self._ledger.keep_up_with(hello.epoch, hello.ledger_index, deadline=caller.deadline)
+
+    def _on_stranger(self) -> None:
+        self._ledger.catch_up()
+
+    # --- agreement ------------------------------------------------------------------------------------------
+
+    def _make_ledger(self, learned: dict[NodeId, str]) -> None:
+        self._ledger_story = LedgerStory(self._events.add, wall_ms())
+        self._ledger = Ledger(
+            self.identity.node_id,
+            self._mesh_id,
+            self._registration.start,
+            log=self._log,
+            snapshots=SnapshotStore(
+                RealDisk(self._home.snapshots), self.identity.derive_key("snapshots"), random_bytes=os.urandom
+            ),
+            founder=self._founding,
+            peers=self._peers,
+            server=self._server,
+            rng=self._rng,
+            wall_ms=wall_ms,
+            contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
+            config=self._timing.apply(for_ledger(self._config.limits)),
+            doubt=self._registration.doubt,
+            state=self._ledger_story.new_state([self._index, self._store]),
+        )
+        self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
+        self._refusals.ask_reached(lambda: self._ledger.status().reached)
+        self._peers.desk = Desk(self._ledger, self.identity, self._keys)
+        self._peers.by_secret = secret_handler(self._ledger, self.identity, self._config.join_key)
+        self._hearsay = Hearsay(self._ledger, self._trust, self._registration.standing, self._stop_with)
+        self._secrets = SealedSecrets(self._ledger, self._keys)
+        self._in_step = InStep(
+            identity=self.identity,
+            home=self._home,
+            trust=self._trust,
+            peers=self._peers,
+            gossip=self._gossip,
+            ledger=self._ledger,
+            keys=self._keys,
+            events=self._events,
+            refusals=self._refusals,
+            pulse=self._pulse,
+            standing=self._registration.standing,
+            stop_with=self._stop_with,
+            learned=learned,
+        )
+        self._duties = DutyLoop(
+            self._ledger,
+            self.identity.node_id,
+            KeyMaker(new_generation, lambda secret: reseal(self._secrets, secret)),
+            sights=lambda: self._views.sights(self._ledger.state),
+            group=lambda: group_facts(self._ledger.raft_status()),
+            wait=self._pulse.reader(),
+            wall_ms=wall_ms,
+            moved_after_s=self._config.limits.files_repair_after_s,
+            note=lambda kind, text: self._events.add(kind, with_names(text, self._ledger.state.members)),
+        )
+
+    def _make_groups(self) -> None:
+        registration = self._registration
+        self._groups = Groups(
+            mark_of(self.identity.node_id, self._boot, registration.start.follows),
+            self._ledger,
+            self._peers,
+            self._server,
+            open_part=self._open_index,
+            config=self._timing.apply(for_ledger(self._config.limits)),
+            rng=self._rng,
+            wall_ms=wall_ms,
+        )
+        self._group_recovery = GroupRecovery(
+            self._groups, self._ledger, self._peers, self._server, is_copy=lambda: registration.doubt.doubted
+        )
+
+    def _open_index(self, record: GroupRecord) -> RestingPart:
+        name = part_of(record.slot)
+        return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=self._has_others)
+
+    def _has_others(self) -> bool:
+        return others_in(self._home)
+
+    async def _start_ledger(self, nursery: trio.Nursery) -> None:
+        await nursery.start(self._ledger.run)
+        if self._founding:
+            await self._found(trio.current_time() + FOUND_S)
+        self._in_step.apply()
+        nursery.start_soon(self._in_step.follow_ledger)
+        nursery.start_soon(self._in_step.follow_gossip)
+        nursery.start_soon(self._in_step.keep_mesh_file)
+        nursery.start_soon(self._registration.run, self._ledger, self._pulse, self._stop_with)
+        nursery.start_soon(self._duties.run)
+        await nursery.start(self._groups.run)
+        nursery.start_soon(self._group_recovery.run)
+
+    async def _found(self, deadline: float) -> None:
+        """Make the mesh, unless an earlier start of this home got that far, or the log knows one."""
+        if self._ledger.state.mesh is None:
+            await self._ledger.read_barrier(deadline=deadline)
+        if self._ledger.state.mesh is None:
+            address = self._listeners.addresses["mesh"]
+            entry = founding_entry(self._mesh_id, self._config, self.identity, self._boot, address, wall_ms())
+            await self._ledger.create_mesh(entry, deadline=deadline)
+        mesh = self._ledger.state.mesh
+        assert mesh is not None, "the first entry makes the mesh"
+        self._mesh_id = mesh.mesh_id
+
+    def _follow_addresses(self, nursery: trio.Nursery) -> None:
+        listen, known = self._listeners.addresses["mesh"], self._belongs.members if self._belongs else ()
+        self._tasks.start(
+            "LAN discovery", partial(self._in_step.search_lan, self._config, self._mesh_id, listen, known)
+        )
+        nursery.start_soon(watch_addresses, self._config, self._home, self._stop_with)
+
+    def _reach_out(self) -> None:
+        """Whoever decides names this start, or tells that it was removed; any member may hear another start of it."""
+        self._in_step.addresses.resume(self._belongs.members if self._belongs else ())
+        voters = () if self._registration.is_unsure else self._ledger.quorum().voters
+        for node_id in voters or self._trust.members():
+            self._peers.reach(node_id)
+
+    # --- apps and the API -----------------------------------------------------------------------------------
+
+    async def _prepare_serving(self) -> Serving:
+        """All that `daemon.startup.app_wiring` wires, loaded beside the tasks that run already: the others get their
+        answers.
+        """
+        await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.confinement")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._find_confinement)
+            await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.app_wiring")
+        from daemon.startup.app_wiring import Serving
+        from daemon.startup.mesh_side import MeshSide
+
+        mesh = MeshSide(
+            config=self._config,
+            home=self._home,
+            identity=self.identity,
+            boot_counter=self._boot.counter,
+            name=self._belongs.name if self._belongs else self._config.name,
+            listeners=self._listeners,
+            peers=self._peers,
+            server=self._server,
+            gossip=self._gossip,
+            views=self._views,
+            ledger=self._ledger,
+            address_book=self._in_step.addresses,
+            groups=self._groups,
+            group_recovery=self._group_recovery,
+            keys=self._keys,
+            secrets=self._secrets,
+            store=self._store,
+            store_key=self._part_key(SQL_PART),
+            shards_key=self.identity.derive_key(f"shards:{self._mesh_id}"),
+            events=self._events,
+            refusals=self._refusals,
+            pulse=self._pulse,
+            tasks=self._tasks,
+            rng=self._rng,
+            not_named=self._registration.notice,
+            stop=self._end,
+            is_ending=self._stop.is_set,
+        )
+        serving = Serving(mesh, self._confinement)
+        self._server.complete()
+        return serving
+
+    async def _find_confinement(self) -> None:
+        from daemon.startup.confinement import find_confinement
+
+        self._confinement = await find_confinement(self._config, self._home, self.identity.node_id)
+        for line in self._confinement.report.log_lines():
+            self._events.add("node.sandbox", line)
+
+    async def _take_part_once_named(self, serving: Serving, nursery: trio.Nursery) -> None:
+        """Be seen by the others, and run what belongs here, when no other start of this node can be meant."""
+        await self._registration.named.wait()
+        await nursery.start(self._gossip.run, self._listeners.gossip)
+        await serving.start_apps(nursery)
+
+    # --- beginning and end ----------------------------------------------------------------------------------
+
+    def _tell_ready(self, serving: Serving) -> None:
+        notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
+        notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.gateway_notices()]
+        if notice := self._registration.notice():
+            notices.append(notice)
+        self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)
+        # What is there now stays. To look through all of it again each time that the garbage is collected would hold up
+        # the loop for some 30 ms.
+        gc.collect()
+        gc.freeze()
+
+    def _stop_with(self, error: FreecloudError) -> None:
+        """End this start, and let the process tell why."""
+        self._failure = self._failure or error
+        self._leaving = Leaving.FENCED if isinstance(self._failure, FencedError) else Leaving.FOR_A_MOMENT
+        self._end()
+
+    def _end(self) -> None:
+        self._stop.set()
+        self._registration.end()
+
+    async def _watch_signals(self) -> None:
+        with trio.open_signal_receiver(*ending_signals()) as signals:
+            async for _ in signals:
+                if self._failure is None or isinstance(self._failure, AddressChanged):
+                    self._failure, self._leaving = None, Leaving.FOR_A_MOMENT
+                if not self._stop.is_set():
+                    assignments = self._ledger.state.assignments.values()
+                    say(signalled(sum(one.node == self.identity.node_id for one in assignments)))
+                self._end()

@@ -1,0 +1,260 @@
+"""What a node does for files: holds chunks, answers for objects, looks after copies. The wiring of `storage`."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+
+import trio
+
+from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.parts import StoredPart
+from consensus.groups.service import Groups
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ChangeMember
+from daemon.base.changes import Pulse
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.views import with_names
+from daemon.cluster.voters_clock import VotersClock
+from daemon.config.home import Home, KeptNames
+from daemon.config.limits import NodeLimits
+from daemon.secrets.bucket_keys import SealedBucketKeys
+from daemon.secrets.sealed_secrets import SealedSecrets
+from gossip.members import MemberState
+from gossip.service import Gossip
+from mesh.errors import DamagedError, FreecloudError
+from mesh.job import Jobs
+from mesh.loop.clock import boottime
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import RpcServer
+from storage.chunks.compaction import Compaction
+from storage.chunks.lazy_store import RESERVE_BYTES, Shelf
+from storage.index.indexes import Indexes
+from storage.maintenance.audit import Census
+from storage.maintenance.backlog import Debts
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.rebalance import Moves
+from storage.maintenance.reclaim import Reclaim
+from storage.maintenance.rekey import Rekey
+from storage.maintenance.repair import Upkeep
+from storage.maintenance.scrub import Scrub
+from storage.objects.objects import Objects
+from storage.objects.service import Files
+from storage.objects.uploads import Uploads
+from storage.replication.capacity import MIB, Offering
+from storage.replication.placement import (
+    Places,
+    guests_in,
+    has_newcomers,
+    is_diskless,
+    others_in,
+    removed_in,
+    reserves_in,
+)
+from storage.replication.redundancy import Redundancy
+from storage.replication.replicator import Copies
+from storage.replication.throttle import Throttle
+
+PROPOSE_S = 10.0
+LIED = "lied"
+"""The label of a guest that gave wrong proofs: the day. It stays when somebody takes the guest back."""
+
+HERE = (MemberState.ALIVE, MemberState.SUSPECT)
+
+
+class Filing:
+    """The parts of it, on one start of a node. Made once the ledger is there."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        home: Home,
+        *,
+        ledger: Ledger,
+        groups: Groups,
+        gossip: Gossip,
+        peers: Peers,
+        server: RpcServer,
+        secrets: SealedSecrets,
+        check_copy: Callable[[], None],
+        free_bytes: Callable[[], int],
+        limits: NodeLimits,
+        pulse: Pulse,
+        jobs: Jobs,
+        note: Callable[[str, str], None],
+        is_first_start: bool,
+    ) -> None:
+        self._me = me
+        self._note = note
+        self._ledger = ledger
+        self._gossip = gossip
+        self._check_copy = check_copy
+        self._free_bytes = free_bytes
+        self._known = (-1, -1, frozenset[NodeId]())  # the state's version and the lost nodes that `_places` is for
+        self._places = Places(None, ())
+        self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
+        self.chunks = Shelf(home.chunks)
+        self.copies = self._make_copies(peers, server)
+        keys = SealedBucketKeys(ledger, secrets)
+        uploads = Uploads(peers, server, members=self._trusted, boottime=boottime, is_first_start=is_first_start)
+        self._objects = Objects(self.copies)
+        indexes = Indexes(ledger, groups, self._redundancy)
+        self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
+        clock = VotersClock(me, ledger, peers, wall_ms)
+        self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
+        self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
+        throttle = Throttle(limits.files_repair_mib_per_second * MIB)
+        self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
+        self.census = self._make_census(peers, jobs)
+        self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, pulse, jobs)
+        self._moves = self._make_moves(throttle, pulse, jobs)
+        self.debts = Debts(peers, server, self.upkeep, self._moves)
+        self._offering = Offering(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
+        self._scrub = Scrub(self.chunks, self.copies, jobs, note)
+        self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
+        self._compaction = Compaction(self.chunks, jobs)
+        self.reclaim = Reclaim(self.chunks, self.files, self.upkeep, self._compaction, self._room_bytes)
+
+    def _make_copies(self, peers: Peers, server: RpcServer) -> Copies:
+        return Copies(
+            self._me,
+            self.chunks,
+            peers,
+            server,
+            places=self.places,
+            refresh=self._refresh,
+            is_here=self._is_here,
+            check_copy=self._check_copy,
+        )
+
+    def _make_census(self, peers: Peers, jobs: Jobs) -> Census:
+        def starts(*, trusted: bool) -> dict[NodeId, bytes]:
+            state = self._ledger.state
+            members = [each for each in state.active_members().values() if not is_diskless(state, each.node_id)]
+            return {each.node_id: each.boot.nonce for each in members if each.trusted is trusted}
+
+        return Census(
+            self.files,
+            self.copies,
+            peers,
+            places=self.places,
+            members=lambda: starts(trusted=True),
+            here=self._here,
+            guests=lambda: starts(trusted=False),
+            jobs=jobs,
+            note=self._note,
+        )
+
+    def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Upkeep:
+        return Upkeep(
+            self._me,
+            self.chunks,
+            self.copies,
+            self.files,
+            uploads,
+            self._ledger,
+            places=self.places,
+            wait=pulse.reader(),
+            throttle=throttle,
+            jobs=jobs,
+            note=self._note,
+            present=lambda: frozenset((each, self._ledger.state.members[each].boot.nonce) for each in self._here()),
+        )
+
+    def _make_moves(self, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Moves:
+        return Moves(
+            self._me,
+            self.chunks,
+            self.copies,
+            self._ledger,
+            is_here=self._is_here,
+            wait=pulse.reader(),
+            throttle=throttle,
+            jobs=jobs,
+            note=self._note,
+        )
+
+    def _make_guest_copies(self, peers: Peers, every_s: float, pulse: Pulse, jobs: Jobs) -> GuestCopies:
+        return GuestCopies(
+            self._me,
+            self.chunks,
+            peers,
+            self.upkeep,
+            places=self.places,
+            is_here=self._is_here,
+            distrust=self._distrust,
+            every_s=every_s,
+            wait=pulse.reader(),
+            jobs=jobs,
+            note=lambda kind, text: self._note(kind, with_names(text, self._ledger.state.members)),
+            rng=random.SystemRandom(),
+        )
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Hold and bring, until cancelled."""
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self.copies.run)
+                nursery.start_soon(self._objects.run)
+                nursery.start_soon(self.upkeep.run)
+                nursery.start_soon(self.guest_copies.run)
+                nursery.start_soon(self._moves.run)
+                nursery.start_soon(self._offering.run)
+                nursery.start_soon(self._scrub.run)
+                nursery.start_soon(self.census.run)
+                nursery.start_soon(self.expirer.run)
+                nursery.start_soon(self.rekey.run)
+                nursery.start_soon(self._checks.run)
+                nursery.start_soon(self._compaction.run)
+                nursery.start_soon(self.reclaim.run)
+                task_status.started()
+        finally:
+            self.chunks.close()
+
+    def _part_diverged(self, part: StoredPart, why: str) -> None:
+        """Other nodes are right: this one begins anew with a copy of theirs."""
+        self._note("ledger.diverged", f"this node's copy of the {part.name} data differs from the other nodes': {why}")
+        part.discard(
+            DamagedError(f"this node's copy of the {part.name} data has diverged", why=why, code="damaged.state")
+        )
+
+    async def _distrust(self, guest: NodeId) -> None:
+        """Drained, it is given nothing and asked for nothing, until `freecloud nodes drain --off`."""
+        told = ((LIED, when(wall_ms())[:10]),)
+        entry = ChangeMember(guest, None, None, True, None, None, None, None, None, told)
+        await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
+
+    async def _refresh(self, deadline: float) -> None:
+        await self._ledger.read_barrier(deadline=deadline)
+
+    def places(self) -> Places:
+        """Who holds what, as this node's copy of the ledger has it now."""
+        state = self._ledger.state
+        lost = self._redundancy.lost()
+        known = (state.members_at, state.news, lost)
+        if known != self._known:  # it is asked for each chunk
+            nodes = others_in(state), guests_in(state), reserves_in(state, lost)
+            self._places = Places(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
+            self._known = known
+        return self._places
+
+    def _trusted(self) -> list[NodeId]:
+        """Who can put objects into the index."""
+        return [member.node_id for member in self._ledger.state.active_members().values() if member.trusted]
+
+    def _here(self) -> list[NodeId]:
+        return [node_id for node_id in self._trusted() if self._is_here(node_id)]
+
+    def _room_bytes(self) -> int:
+        """What there is room for beside the files that are here."""
+        try:
+            self._check_copy()
+        except FreecloudError:
+            return 0
+        return max(0, self._free_bytes() - RESERVE_BYTES)
+
+    def _is_here(self, node_id: NodeId) -> bool:
+        view = self._gossip.view().get(node_id)
+        return node_id == self._me or (view is not None and view.state in HERE)

@@ -1,0 +1,167 @@
+"""One home, one lock, and the lives of the node in it: usually one, more when its memory had to be moved aside."""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import TYPE_CHECKING
+
+from consensus.groups.directory import SLOTS
+from consensus.log.disk import is_disk_failure
+from daemon.base.clock import wall_ms
+from daemon.base.tasks import leaves
+from daemon.cluster.discovery.relocation import run_at_present_address
+from daemon.cluster.fencing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
+from daemon.cluster.joining import check_home, with_matching_passphrase
+from daemon.cluster.membership import guest_in, others_in
+from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
+from daemon.config.config import Config
+from daemon.config.home import Home, HomeLock
+from daemon.config.listeners import GuestListeners, as_advertised, open_guest_listeners, open_listeners
+from daemon.config.ownership import check_owner
+from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS
+from daemon.monitoring.events.ready import Ready, say
+from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
+from mesh.loop.allocator import use_one_arena
+from mesh.names import NodeId
+
+if TYPE_CHECKING:
+    from daemon.edge.hosted.startup import HostedStart
+
+PART_DAMAGED = "damaged.state"
+"""Of a part of the ledger: the next life sets its file aside, and fetches another one from the other nodes."""
+
+LIVES_MAX = 5
+"""Whoever learns anew may learn from a peer that was left behind as well, and find out with it; not for ever."""
+
+FILES_MAX = len(SLOTS) + 2
+"""Of parts: each group's, and the ledger's two. A life ends at the first that is damaged, and all of them may be."""
+
+LONG_LIFE_S = 600.0
+"""Whoever lived for so long begins to count anew."""
+
+
+async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
+    """Run this node until it is told to stop.
+
+    Raises:
+        FreecloudError: Why it could not start, or had to stop.
+    """
+    os.umask(0o077)
+    use_one_arena()
+    home = Home(config.home)
+    check_owner(home.root)
+    if hosted is not None:
+        hosted.check_home(home, config)
+    home.prepare()
+    if hosted is None and (home.root / LIST_FILE).exists():
+        raise UsageError(
+            f"the state directory {home.root} belongs to a hosted node",
+            hint=f"set {IDENTITY} and {MEMBERS} to start it, or choose another --home",
+        )
+    check_home(config, home)
+    lock = HomeLock.take(home)
+    ready = Ready(config.ready_descriptor)
+    try:
+        check_not_removed(home)
+        config = with_matching_passphrase(config, home)
+        if hosted is not None:
+            hosted.fill_home(home, config.passphrase)
+        await run_at_present_address(
+            config, home, ready.add_notice, lambda present: _live_and_learn(as_advertised(present, home), home, ready)
+        )
+    except FencedError as error:
+        keep_in_mind(home, error)
+        if hosted is None or config.ready_descriptor is not None or not home.removed.exists():
+            raise
+        from daemon.edge.hosted.removed import stay_removed
+
+        await stay_removed(config)
+    finally:
+        lock.release()
+
+
+async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
+    """One life after the other, with the story of why the first was not the last.
+
+    A memory that the ledger refuses minutes after it was born is not old: there is another. One whose history turns
+    out to be given up may be young: it was copied from somebody who did not know that yet.
+    """
+    story = mended = ""
+    number = 0
+    learned: dict[NodeId, str] = {}
+    damaged: set[str] = set()  # what was said of files; to meet one for the first time costs no life
+    while number < LIVES_MAX + len(damaged):
+        began = time.monotonic()
+        try:
+            return await _live(config, home, ready, learned, story or mended)
+        except StartOver as error:
+            if story and not error.is_given_up:
+                break
+            moved = move_aside(home, f"{wall_ms()}.{number}")
+            told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
+            say(told)
+            story = story or told  # what was learnt since, and given up again, held nothing of its own
+        except NotTrusted:
+            pass  # it begins anew as what it is
+        except DamagedError as error:
+            if error.stable_code == PART_DAMAGED and len(damaged) < FILES_MAX:
+                damaged.add(error.what)
+            if number == LIVES_MAX + len(damaged) - 1 and time.monotonic() - began <= LONG_LIFE_S:
+                raise  # it is the disk, and no copy of this home
+            mended = _mend(config, home, error, f"{wall_ms()}.{number}")
+            say(mended)
+        number += 1
+        if time.monotonic() - began > LONG_LIFE_S:
+            number, damaged = 0, set()
+    raise FencedError(
+        "this node's Raft state was rejected repeatedly",
+        why="another copy of this state directory keeps starting",
+        hint="stop and remove the other copy, then start this node again",
+        code="fenced.clone",
+    )
+
+
+def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
+    """Make way for the next life, and say how; raises if the other nodes cannot make up for this damage."""
+    if error.stable_code in MEMORY_DAMAGED:
+        return give_up(home, config.passphrase, error, stamp)
+    if error.stable_code != PART_DAMAGED or not others_in(home):
+        raise error
+    return f"{error}: fetching a new copy from the other nodes"
+
+
+async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], story: str = "") -> None:
+    """One start. What ended it comes out of its nurseries as one error."""
+    known = guest_in(home)
+    listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
+    try:
+        if isinstance(listeners, GuestListeners):
+            from daemon.edge.untrusted.guest import Guest
+
+            assert known is not None, "they are a guest's"
+            forget_beginnings(home)
+            await Guest(config, home, listeners, ready, known).run()
+        else:
+            from daemon.startup.node import Node
+
+            await Node(config, home, listeners, ready, story).run(learned)
+    except BaseExceptionGroup as group:
+        if not home.lock.exists():
+            what, why = (
+                f"the state directory {home.root} is missing",
+                "it was removed or unmounted while the daemon was running",
+            )
+            raise FailedError(what, why=why, hint="restore or mount it, then start the node again") from group
+        errors = list(leaves(group))
+        for leaf in errors:
+            if isinstance(leaf, StartOver):
+                raise leaf from group
+            if isinstance(leaf, FencedError) and leaf.stable_code == "fenced.diverged":
+                raise StartOver(f"{leaf.what} ({leaf.why})", is_given_up=True) from group
+        for leaf in errors:
+            if isinstance(leaf, FreecloudError) or is_disk_failure(leaf):
+                raise leaf from group
+        raise
+    finally:
+        listeners.close()

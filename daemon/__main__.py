@@ -13,11 +13,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from consensus.log.disk import NoSpace, disk_failure, is_disk_failure
-from daemon.api.problems import problem
 from daemon.config.config import SETTINGS, Config, load_config
 from daemon.container import container_lifetime
 from daemon.edge.hosted import IDENTITY, MEMBERS
-from daemon.monitoring.events.ready import say
+from daemon.local.ready import say
+from daemon.web.problems import problem
 from mesh.dataclass import write_when_asked
 from mesh.errors import EXIT_STATUS, FreecloudError, UsageError
 from mesh.loop.descriptors import raise_limit

@@ -1,4 +1,4 @@
-"""The client's side of an `apps exec` session. The protocol is described in daemon/api/exec_websocket.py.
+"""The client's side of an `apps exec` session. The protocol is described in daemon/api/apps/exec_websocket.py.
 
 One thread reads the connection and one reads stdin, so a blocked stdout never keeps pings from being answered. The
 main thread writes the output. The window bounds what can wait between them.

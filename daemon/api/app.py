@@ -14,64 +14,29 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from daemon.api import (
-    alerts,
-    app_exec,
-    app_logs,
-    apps,
-    backup,
-    backup_schedule,
-    buckets,
-    cdn,
-    census,
-    certificate,
-    cors,
-    database,
-    db_instances,
-    deploys,
-    detection,
-    domains,
-    events,
-    groups,
-    health,
-    hosted,
-    ingress,
-    leaving,
-    metrics,
-    node_services,
-    nodes,
-    provider_tasks,
-    providers,
-    recovery,
-    remotes,
-    s3_keys,
-    secrets,
-    shards,
-    shares,
-    sites,
-    status,
-    system,
-    telemetry,
-    tokens,
-    uploads,
-    vault,
-    versions,
-    wake,
-)
-from daemon.api.answers import LINES, Content, Lines, document
+from daemon.api.access import certificate, cors, tokens
+from daemon.api.access.authenticator import Authenticator
+from daemon.api.apps import app_exec, app_logs, apps, deploys, detection, domains, ingress, secrets
 from daemon.api.asgi import Match, Receive, Request, Response, Route, Scope, Send
-from daemon.api.auth import BEARER, VISITOR, Principal, principal_of_socket
-from daemon.api.authenticator import Authenticator
+from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
-from daemon.api.failures import keep_names_out_of_the_log
+from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, status, system, wake
+from daemon.api.files import buckets, cdn, census, remotes, s3_keys, shares, uploads, versions
 from daemon.api.large_bodies import LargeBodies
+from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
-from daemon.api.problems import MEDIA_TYPE, problem
+from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
+from daemon.api.services import Services
+from daemon.api.sql import database, db_instances, shards
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
-from daemon.services import Services
 from daemon.version import VERSION
+from daemon.web import health
+from daemon.web.answers import LINES, Content, Lines, document
+from daemon.web.auth import BEARER, VISITOR, Principal, principal_of_socket
+from daemon.web.failures import keep_names_out_of_the_log
+from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
 from storage.objects.conditions import NoSuchPart
 
@@ -262,7 +227,7 @@ class Api:
             principal = await self._principal(request)
             if exec_in is not None:
                 principal.require("admin")
-                from daemon.api.exec_websocket import serve_exec  # most nodes never need it
+                from daemon.api.apps.exec_websocket import serve_exec  # most nodes never need it
 
                 with self._streams.place(principal):
                     await serve_exec(self._services, exec_in, partial(self._auth.check_still, principal), receive, send)

@@ -11,8 +11,8 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from daemon.api.auth import OWNER, Principal
 from daemon.config.limits import NodeLimits
+from daemon.web.auth import OWNER, Principal
 from mesh.errors import ExhaustedError
 
 SMALL_BYTES_MAX = 64 * 1024

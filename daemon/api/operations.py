@@ -8,14 +8,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import field
 from typing import Any, Generic
 
-from daemon.api.answers import CONTENT, JSON, LINES, Content, D, Lines
+from daemon.api.access.authenticator import Authenticator
 from daemon.api.asgi import Request
-from daemon.api.auth import ANONYMOUS, LINK, Principal
-from daemon.api.authenticator import Authenticator
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.schemas import components, reference
+from daemon.api.services import Services
 from daemon.documents.problem import BrokenOff, Problem
-from daemon.services import Services
+from daemon.web.answers import CONTENT, JSON, LINES, Content, D, Lines
+from daemon.web.auth import ANONYMOUS, LINK, Principal
 from mesh.dataclass import dataclass
 
 YES, NO = ("1", "true"), ("0", "false")

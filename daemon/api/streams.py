@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
-from daemon.api.auth import OWNER, Principal
+from daemon.web.auth import OWNER, Principal
 from mesh.errors import ExhaustedError
 
 

@@ -11,9 +11,10 @@ from typing import Any
 
 import trio
 
-from daemon.api import buckets, database, objects, shares
 from daemon.api.asgi import Receive, Scope, Send
+from daemon.api.files import buckets, objects, shares
 from daemon.api.operations import FAILURE, OPERATION, Operation
+from daemon.api.sql import database
 from mesh.errors import FreecloudError
 from mesh.http.messages import PeerGone
 from mesh.tracing.context import context_of

@@ -12,18 +12,18 @@ from typing import Literal
 import trio
 
 from consensus.ledger.records import Assignment, Member, MemberStatus, ReleaseState
-from daemon.api.domains import domain_urls
-from daemon.api.link_views import link_document
-from daemon.api.run_views import cron_documents, latest_runs
-from daemon.api.sites import site_documents
-from daemon.api.upgrade import reported_level
+from daemon.api.apps.domains import domain_urls
+from daemon.api.apps.run_views import cron_documents, latest_runs
+from daemon.api.cluster.link_views import link_document
+from daemon.api.cluster.upgrade import reported_level
+from daemon.api.providers.sites import site_documents
+from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.cluster.views import with_names
 from daemon.documents.apps import App, AppSummary, AutoscaleSettings, Health, Release, Replica
 from daemon.documents.nodes import Node, NodeState
 from daemon.edge.gateway.urls import ordered_urls
 from daemon.edge.sleep.documents import fell_asleep_unhealthy, sleep_document
-from daemon.services import Services
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaReport
 from gossip.view import MemberView

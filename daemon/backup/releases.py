@@ -11,12 +11,12 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
 from daemon.api.body import check
 from daemon.api.operations import schema
+from daemon.api.services import Services
 from daemon.api.views import observed
 from daemon.backup.target import commit
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.files.s3.management import ensure_bucket
-from daemon.services import Services
 from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch

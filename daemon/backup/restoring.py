@@ -16,10 +16,11 @@ from consensus.ledger.ledger_entries import NO_SECRET, PutApiToken, PutSecret
 from consensus.ledger.ledger_sites import PutSite, SiteRecord, for_sites
 from consensus.ledger.ledger_vault import RestoreVault, for_vault
 from consensus.ledger.records import ApiToken
-from daemon.api.backup import MARKER
+from daemon.api.backup.backup import MARKER
 from daemon.api.body import check, parse
 from daemon.api.operations import schema
-from daemon.api.vault import verified_entry
+from daemon.api.providers.vault import verified_entry
+from daemon.api.services import Services
 from daemon.apps.domains.ownership import node_records, wildcard_suffixes
 from daemon.backup import releases
 from daemon.backup.secret_kinds import Treatment, treatment_of
@@ -31,7 +32,6 @@ from daemon.files.s3.management import has_bucket
 from daemon.monitoring.export.service import RECORD as DESTINATIONS
 from daemon.providers.keeper.notices import restored_login
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
 from daemon.sql import attaching
 from mesh.errors import ConflictError, FreecloudError, UpgradeNeeded, UsageError
 from query.attached.address import parse_url

@@ -12,16 +12,16 @@ from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release
+from daemon.api.services import Services
 from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
 from daemon.cluster.leader_wait import change_deadline
-from daemon.dashboard.sign_ins import is_browser
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.files.remotes.records import read_records
 from daemon.files.s3.management import has_bucket
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
+from daemon.web.sign_ins import is_browser
 from mesh.errors import DamagedError, UsageError
 from scheduler.manifest.manifest import decode_manifest
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from daemon.api.backup import MARKER
+from daemon.api.backup.backup import MARKER
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET

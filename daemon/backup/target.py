@@ -9,7 +9,8 @@ from contextlib import suppress
 
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
-from daemon.api.backup import MARKER
+from daemon.api.backup.backup import MARKER
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
 from daemon.files.remotes.records import read_records
@@ -17,7 +18,6 @@ from daemon.files.s3.keys import USER_KEY
 from daemon.monitoring.export.store import DestinationStore
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
 from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
 
 NAMES_SHOWN = 5

@@ -13,7 +13,6 @@ from math import inf
 
 import trio
 
-from daemon.api import health
 from daemon.api.asgi import Receive, Scope, Send
 from daemon.cluster.bootstrap import Answer, others_of, reason_to_wait
 from daemon.cluster.membership import MeshFile
@@ -23,7 +22,8 @@ from daemon.config.listeners import Listeners, trio_listener
 from daemon.config.mesh_limits import for_handshakes
 from daemon.config.serving_limits import FOR_OWNER, for_api
 from daemon.config.tls import ApiTls
-from daemon.monitoring.events.ready import Ready
+from daemon.local.ready import Ready
+from daemon.web import health
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
 from mesh.http.asgi import serve_asgi
 from mesh.loop.accepting import accept_chosen

@@ -6,8 +6,8 @@ import secrets
 
 from consensus.ledger.ledger_entries import CreateMesh
 from consensus.ledger.records import BootMark, Member, MemberStatus, MeshRecord
+from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
-from daemon.edge.gateway.addresses import own_addresses
 from daemon.secrets.keys import DATA, GOSSIP, new_generation
 from daemon.version import FEATURE_LEVEL
 from mesh.names import MeshId, base32

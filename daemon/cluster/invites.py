@@ -6,7 +6,7 @@ import secrets
 
 from consensus.ledger.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
 from consensus.ledger.records import Invite, Labels, Member
-from daemon.services import Services
+from daemon.api.services import Services
 from gossip.members import MemberState
 from mesh.errors import UnavailableError, UsageError
 from mesh.names import MeshId, NodeId

@@ -12,7 +12,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import AddInvite, Admit
 from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.cluster.membership import WELCOME, Welcome, own_shares, told_to_guests
-from daemon.edge.gateway.addresses import addresses_at_level
+from daemon.config.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError, UnavailableError
 from mesh.names import MeshId, NodeId

@@ -11,12 +11,12 @@ import trio
 from consensus.ledger.records import BootMark
 from daemon.cluster.fencing import removed
 from daemon.cluster.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file
+from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import Listeners
 from daemon.config.reachability import check_within_reach, explained
-from daemon.edge.gateway.addresses import own_addresses
-from daemon.monitoring.events.ready import Ready, say
+from daemon.local.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import DamagedError, FreecloudError, InviteRefused, MissingError, RefusedError, UnreachableError
 from mesh.peers.join import JoinProfile, join

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import trio
 
+from daemon.api.services import Services
 from daemon.base.clock import deadline_in
-from daemon.services import Services
 
 CHANGE_S = 10.0
 """For an election and a slow disk, several times over."""

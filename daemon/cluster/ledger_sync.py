@@ -19,8 +19,8 @@ from daemon.cluster.fencing import Standing
 from daemon.cluster.membership import MeshFile, own_shares, save_mesh_file, trusted_peers
 from daemon.config.config import Config, is_loopback
 from daemon.config.home import Home
-from daemon.monitoring.events.events import EventLog
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.events import EventLog
+from daemon.local.refusals import Refusals
 from daemon.secrets.keys import GOSSIP, KeyHolder
 from gossip.events import (
     GossipEvent,

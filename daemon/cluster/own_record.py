@@ -14,7 +14,7 @@ from consensus.ledger.ledger import Ledger
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config
 from daemon.documents.status import Addresses
-from daemon.monitoring.metrics.node_usage import CpuUse
+from daemon.local.node_usage import CpuUse
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.record import (
     API_URL_LEVEL,

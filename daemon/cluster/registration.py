@@ -19,8 +19,8 @@ from daemon.cluster.fencing import Standing, announce, register
 from daemon.cluster.origin import original_place, record_origin
 from daemon.cluster.quarantine import kept_damaged
 from daemon.cluster.rejoin import SelfPortrait, as_admitted, forget_drained
+from daemon.config.addresses import addresses_at_level
 from daemon.config.home import Home
-from daemon.edge.gateway.addresses import addresses_at_level
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.transports.address import URLS_LEVEL

@@ -11,9 +11,9 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import Member, MemberStatus
+from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home, write_atomically
-from daemon.edge.gateway.addresses import own_addresses
 from daemon.version import FEATURE_LEVEL
 from mesh.dataclass import dataclass
 

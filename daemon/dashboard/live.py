@@ -22,14 +22,14 @@ from typing import Any
 import trio
 
 from daemon.api.asgi import Receive, Send
-from daemon.api.auth import Principal
 from daemon.api.body import check
 from daemon.api.operations import schema
-from daemon.api.problems import problem
+from daemon.api.services import Services
 from daemon.api.streams import Streams
 from daemon.dashboard.live_outbox import Message, Outbox
 from daemon.dashboard.live_subscriptions import MakeCall, Subscriptions
-from daemon.services import Services
+from daemon.web.auth import Principal
+from daemon.web.problems import problem
 from mesh.errors import ExhaustedError, FreecloudError, UsageError
 from mesh.http.messages import PeerGone
 from mesh.rpc.failures import leaves_of, sole_error

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.events import event_document
+from daemon.api.monitoring.events import event_document
 from daemon.dashboard.live_outbox import Feed
-from daemon.monitoring.events.events import EventLog
+from daemon.local.events import EventLog
 
 GAP_S_MIN = 0.25
 

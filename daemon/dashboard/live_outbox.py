@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from daemon.api.problems import problem
+from daemon.web.problems import problem
 from mesh.errors import FreecloudError
 
 Message = dict[str, Any]

@@ -9,13 +9,16 @@ from urllib.parse import urlencode
 
 import trio
 
-from daemon.api import apps, domains, node_services, nodes, provider_tasks, secrets, status, tokens, vault
+from daemon.api.access import tokens
+from daemon.api.apps import apps, domains, secrets
 from daemon.api.asgi import Request
+from daemon.api.cluster import nodes, status
 from daemon.api.operations import Operation
-from daemon.api.problems import problem
+from daemon.api.providers import node_services, provider_tasks, vault
 from daemon.base.changes import Pulse
 from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_outbox import Feed
+from daemon.web.problems import problem
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import trio
 
-from daemon.api.app_logs import check_log_names, line_count
+from daemon.api.apps.app_logs import check_log_names, line_count
 from daemon.api.asgi import Request
-from daemon.api.auth import Principal
 from daemon.api.body import check
 from daemon.api.operations import Call, schema
+from daemon.api.services import Services
 from daemon.dashboard.live_events import follow_events
 from daemon.dashboard.live_logs import follow_logs
 from daemon.dashboard.live_outbox import Feed, Outbox
@@ -20,7 +20,7 @@ from daemon.dashboard.live_state import STATE_TOPICS, follow_state
 from daemon.documents.metrics import Metrics
 from daemon.monitoring.metrics.cluster import watch
 from daemon.monitoring.metrics.query import Query, parse_query
-from daemon.services import Services
+from daemon.web.auth import Principal
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UsageError
 from mesh.rpc.failures import sole_error

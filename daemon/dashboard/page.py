@@ -10,8 +10,8 @@ from pathlib import Path
 
 import trio
 
-from daemon.api.answers import Content, Give
 from daemon.api.asgi import Request
+from daemon.web.answers import Content, Give
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, MissingError
 

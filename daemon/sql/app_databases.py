@@ -17,8 +17,8 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from daemon.documents.database import QueryResult
-from daemon.secrets.replica_secrets import replica_variables, role_of
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.sql.replica_secrets import replica_variables, role_of
 from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.db_instances import DbInstance, InstanceAttached, InstanceDetached
-from daemon.services import Services
 from daemon.sql.instance_check import check_login
 from mesh.errors import (
     ConflictError,

@@ -28,7 +28,7 @@ from consensus.log.disk import NoSpace
 from consensus.proposals.read_indexes import PROMISING
 from daemon.base.child_env import child_env
 from daemon.config.limits import NodeLimits
-from daemon.monitoring.events.headroom import spared_bytes, sql_memory_bytes
+from daemon.local.headroom import spared_bytes, sql_memory_bytes
 from daemon.sql.lock_tunnels import LockTunnels
 from daemon.sql.session_calls import SessionCalls
 from daemon.sql.shards.calls import ShardCalls

@@ -16,8 +16,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_state import LedgerState
-from daemon.secrets.replica_secrets import role_of
 from daemon.sql.guest_tunnel import BAD_STARTUP, CANCEL_REQUEST, FULL, KIND, ROLE_REFUSED, SESSIONS_MAX
+from daemon.sql.replica_secrets import role_of
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UnavailableError, UsageError
 from mesh.http.streams import BROKEN, SocketByteStream, join_streams
 from mesh.names import NodeId, Role

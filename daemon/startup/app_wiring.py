@@ -11,6 +11,7 @@ from functools import partial
 import trio
 
 from daemon.api.app import Api
+from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
@@ -31,16 +32,15 @@ from daemon.edge.untrusted.sponsoring import Sponsoring
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
 from daemon.files.s3.service import S3Service, with_buckets
+from daemon.local.confinement import Confinement
+from daemon.local.headroom import Headroom, disk_in_use
 from daemon.monitoring.alerts.service import AlertService
-from daemon.monitoring.events.headroom import Headroom, disk_in_use
 from daemon.monitoring.events.replica_events import watch_replicas
 from daemon.monitoring.export.service import Exports
-from daemon.monitoring.export.tracing import follow_destinations
 from daemon.monitoring.metrics.collector import Collector
 from daemon.monitoring.metrics.recorder import Recorder
 from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
-from daemon.services import Services
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database, DatabaseSecrets
 from daemon.sql.instances import Instances
@@ -50,9 +50,9 @@ from daemon.sql.shards.service import Shards
 from daemon.sql.sql_access import SQL_TLS, here, owners_password
 from daemon.sql.sql_salt import SqlSalt
 from daemon.sql.tunnel_landing import TunnelLanding
-from daemon.startup.confinement import Confinement
 from daemon.startup.mesh_side import MeshSide
 from daemon.startup.storage_wiring import Filing
+from daemon.startup.tracing import follow_destinations
 from mesh.http.asgi import serve_asgi
 from mesh.http.messages import HttpRefused
 from mesh.job import Jobs

@@ -16,8 +16,8 @@ from daemon.cluster.views import MemberViews
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import Listeners
-from daemon.monitoring.events.events import EventLog
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.events import EventLog
+from daemon.local.refusals import Refusals
 from daemon.secrets.keys import KeyHolder
 from daemon.secrets.sealed_secrets import SealedSecrets
 from gossip.service import Gossip

@@ -43,16 +43,16 @@ from daemon.cluster.rejoin import portrait_of
 from daemon.cluster.shutdown import Leaving, ending_signals, signalled
 from daemon.cluster.views import MemberViews, group_facts, with_names
 from daemon.cluster.webrtc import make_webrtc
+from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import Listeners, keep_addresses, trio_listener
 from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
-from daemon.edge.gateway.addresses import own_addresses
-from daemon.monitoring.events.events import EventLog
+from daemon.local.events import EventLog
+from daemon.local.log import Journal
+from daemon.local.ready import Ready, say
+from daemon.local.refusals import Refusals
 from daemon.monitoring.events.ledger_events import LedgerStory
-from daemon.monitoring.events.log import Journal
-from daemon.monitoring.events.ready import Ready, say
-from daemon.monitoring.events.refusals import Refusals
 from daemon.secrets.bucket_keys import reseal
 from daemon.secrets.keys import GOSSIP, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -372,7 +372,7 @@ class Node:
         """All that `daemon.startup.app_wiring` wires, loaded beside the tasks that run already: the others get their
         answers.
         """
-        await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.confinement")
+        await trio.to_thread.run_sync(importlib.import_module, "daemon.local.confinement")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._find_confinement)
             await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.app_wiring")
@@ -413,7 +413,7 @@ class Node:
         return serving
 
     async def _find_confinement(self) -> None:
-        from daemon.startup.confinement import find_confinement
+        from daemon.local.confinement import find_confinement
 
         self._confinement = await find_confinement(self._config, self._home, self.identity.node_id)
         for line in self._confinement.report.log_lines():

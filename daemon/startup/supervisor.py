@@ -20,7 +20,7 @@ from daemon.config.home import Home, HomeLock
 from daemon.config.listeners import GuestListeners, as_advertised, open_guest_listeners, open_listeners
 from daemon.config.ownership import check_owner
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS
-from daemon.monitoring.events.ready import Ready, say
+from daemon.local.ready import Ready, say
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
 from mesh.loop.allocator import use_one_arena
 from mesh.names import NodeId

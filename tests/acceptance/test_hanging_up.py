@@ -18,9 +18,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from cli.commands.pack import pack
-from daemon.api.answers import LINES
 from daemon.api.app import OPERATIONS
 from daemon.config.home import Home
+from daemon.web.answers import LINES
 from tests.e2e.cluster import Daemon, cluster, wait_until
 from tests.e2e.leftovers import processes_of
 from tests.e2e.receivers import webhook_double

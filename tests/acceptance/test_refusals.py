@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from daemon.api.shares import LINKS
+from daemon.api.files.shares import LINKS
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from mesh.errors import RefusedError

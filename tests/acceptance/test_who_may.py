@@ -25,10 +25,10 @@ from typing import Any
 import pytest
 
 from daemon.api.app import OPERATIONS
-from daemon.api.auth import ANONYMOUS, LINK
 from daemon.api.operations import Operation
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
+from daemon.web.auth import ANONYMOUS, LINK
 from mesh.link.close_reason import Reason, last_word_frame, read_last_word
 from mesh.link.framing import FrameDecoder
 from mesh.security.identity import create_identity

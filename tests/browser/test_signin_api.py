@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from daemon.config.home import Home
-from daemon.dashboard.sign_ins import CODE_LIFE_S
+from daemon.web.sign_ins import CODE_LIFE_S
 from tests.e2e.cluster import WAIT_S, freecloud, wait_until
 from tests.e2e.signing_client import SigningClient, new_code, origin_of, request, signed_in
 

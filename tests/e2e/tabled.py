@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from daemon.__main__ import _flags, main
-from daemon.monitoring.events.ready import Ready
+from daemon.local.ready import Ready
 from mesh.rpc.server import RpcServer
 
 TABLE = "table.json"

@@ -25,8 +25,8 @@ def commands() -> str:
 
 def operations() -> str:
     """List every API operation and the scope it requires."""
-    from daemon.api.answers import LINES
     from daemon.api.app import OPERATIONS
+    from daemon.web.answers import LINES
 
     rows = ["| Method | Path | Scope | Description | Response |", "|---|---|---|---|---|"]
     for op in OPERATIONS:

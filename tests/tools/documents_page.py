@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, is_typeddict
 
 import cli.documents
-from daemon.api.answers import LINES
 from daemon.api.app import OPERATIONS
 from daemon.api.schemas import components
 from daemon.documents import (
@@ -44,6 +43,7 @@ from daemon.documents import (
     uploads,
     vault,
 )
+from daemon.web.answers import LINES
 
 SUBJECTS = (
     status,

@@ -81,7 +81,7 @@ MACHINES = (
     "scheduler/agent/start_record.py",
     "daemon/dashboard/live_gauges.py",
     "daemon/dashboard/live_log_buffer.py",
-    "daemon/dashboard/sign_ins.py",
+    "daemon/web/sign_ins.py",
     "daemon/apps/domains/ownership.py",
     "daemon/apps/domains/renewal.py",
     "query/pgwire/client_protocol.py",

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from daemon.api.services import Services
 from daemon.api.views import autoscale_settings
 from daemon.apps.autoscaling.messages import ReadStatus, StatusReply, call_leader
 from daemon.base.clock import when
 from daemon.documents.apps import AppReasons, Autoscaler
-from daemon.services import Services
 from mesh.errors import FreecloudError
 from scheduler.autoscaling.signals import Reading, Signal, describe, show_cooldown
 from scheduler.manifest.manifest import Manifest, show_size

@@ -8,9 +8,9 @@ import trio
 
 from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
+from daemon.api.services import Services
 from daemon.apps.autoscaling.messages import AUTOSCALING, ReadStatus, Receipt, Report, StatusReply, call_leader
 from daemon.apps.autoscaling.service import autoscaled_apps, wait_for_apps
-from daemon.services import Services
 from gossip.record import ReplicaHealth
 from mesh.errors import ConflictError, FreecloudError, MissingError, ProtocolError
 from mesh.names import NodeId

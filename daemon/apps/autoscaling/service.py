@@ -14,8 +14,8 @@ from scheduler.manifest.manifest import Autoscaling, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
+    from daemon.api.services import Services
     from daemon.apps.autoscaling.loops import Leader
-    from daemon.services import Services
 
 ENVELOPE = Codec()
 

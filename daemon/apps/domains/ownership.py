@@ -13,7 +13,7 @@ from consensus.ledger.ledger_domains import (
 )
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, ReleaseState
-from daemon.edge.gateway.addresses import is_ip_address
+from daemon.config.addresses import is_ip_address
 from mesh.names import NodeId
 from mesh.transports.address import parse_address
 from scheduler.manifest.domain_names import DOMAIN_CHARACTERS_MAX

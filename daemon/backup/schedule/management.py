@@ -9,7 +9,7 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import MemberStatus
-from daemon.api.string_maps import strings_of
+from daemon.api.services import Services
 from daemon.api.views import find_member
 from daemon.backup.schedule.process import CHECK_S, check_destination
 from daemon.backup.schedule.records import Record, Schedule
@@ -20,7 +20,7 @@ from daemon.backup.schedule.timing import begun
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
-from daemon.services import Services
+from daemon.web.string_maps import strings_of
 from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.manifest.schedule import normalize_schedule

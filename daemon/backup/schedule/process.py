@@ -9,10 +9,10 @@ from dataclasses import asdict
 
 import trio
 
+from daemon.api.services import Services
 from daemon.backup.schedule.records import Record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
 from daemon.base.children import Message, spawn
-from daemon.services import Services
 from mesh.errors import DeadlineError, FailedError, FreecloudError
 
 PROGRAM = (sys.executable, "-P", "-m", "cli.backup.schedule_child")

@@ -8,6 +8,7 @@ from math import inf
 import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
+from daemon.api.services import Services
 from daemon.api.views import living_in
 from daemon.backup.schedule import process
 from daemon.backup.schedule.records import Failure, Record, Run, Success
@@ -15,7 +16,6 @@ from daemon.backup.schedule.service import INCOMPLETE, RECORD
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished, is_overdue
 from daemon.base.clock import wall_ms, when
-from daemon.services import Services
 from mesh.errors import FreecloudError
 
 RETRY_S = 3.0

@@ -13,8 +13,8 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.backup.schedule.runner import Runner
-    from daemon.services import Services
 
 RECORD = "backup:schedule"
 """The secret that holds the schedule and its results. Its colon keeps it from apps and from the API for secrets."""

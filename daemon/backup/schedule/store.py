@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
+from daemon.api.services import Services
 from daemon.backup.schedule.records import Record, decode, encode
 from daemon.backup.schedule.service import RECORD
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
 from mesh.errors import ConflictError
 
 ATTEMPTS = 10

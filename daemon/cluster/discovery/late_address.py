@@ -13,11 +13,11 @@ from collections.abc import Callable
 import trio
 
 from daemon.api.asgi import Receive, Scope, Send
-from daemon.api.problems import problem
 from daemon.config.config import WAIT_VARIABLE, Config
 from daemon.config.home import Home
 from daemon.config.listeners import AddressMissing, trio_listener, unix_listener
-from daemon.monitoring.events.ready import say
+from daemon.local.ready import say
+from daemon.web.problems import problem
 from mesh.errors import HTTP_STATUS, UnavailableError
 from mesh.http.asgi import serve_asgi
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from daemon.config.addresses import is_ip_address
 from daemon.config.config import Config, is_loopback, split_address
 from daemon.config.serving_limits import for_ingress
 from daemon.documents.status import Addresses
-from daemon.edge.gateway.addresses import is_ip_address
 from mesh.http.limits import GatewayMode
 from mesh.transports.address import URLS_LEVEL, link_address
 from scheduler.ingress.context import IngressConfig

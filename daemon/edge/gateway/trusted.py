@@ -12,7 +12,7 @@ from daemon.edge.gateway.demand_reports import REPORT_DEMAND, count_report
 from daemon.edge.gateway.endpoints import GatewayEndpoints
 from daemon.edge.gateway.settings import ingress_config, is_behind_edge
 from daemon.edge.gateway.urls import gateway_scheme
-from daemon.monitoring.events.headroom import Headroom
+from daemon.local.headroom import Headroom
 from mesh.http.server import Shed
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer

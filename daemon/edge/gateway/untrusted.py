@@ -19,8 +19,8 @@ from daemon.edge.gateway.demand_reports import REPORT_DEMAND, REPORT_EVERY_S, re
 from daemon.edge.gateway.endpoints import GatewayEndpoints
 from daemon.edge.gateway.settings import ingress_config, is_behind_edge
 from daemon.edge.untrusted.local_apps import LocalApps
-from daemon.monitoring.events.headroom import Headroom
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.headroom import Headroom
+from daemon.local.refusals import Refusals
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers

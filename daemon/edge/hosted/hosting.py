@@ -6,7 +6,7 @@ from daemon.config.home import Home, KeptNames
 from daemon.edge.hosted import LIST_FILE
 from daemon.edge.hosted.variables import decode_members
 from daemon.edge.untrusted.sponsoring import STARTED_WITH, AskStartedWith, StartedWith
-from daemon.monitoring.events.ready import say
+from daemon.local.ready import say
 from mesh.rpc.server import Caller, RpcServer
 
 

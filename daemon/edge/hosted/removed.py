@@ -10,7 +10,7 @@ from daemon.api.asgi import Receive, Scope, Send
 from daemon.cluster.shutdown import ending_signals
 from daemon.config.config import Config, split_address
 from daemon.config.listeners import trio_listener
-from daemon.monitoring.events.ready import say
+from daemon.local.ready import say
 from mesh.http.asgi import serve_asgi
 from mesh.transports.address import HEALTH_PATH
 

@@ -11,7 +11,7 @@ from daemon.base.changes import Pulse
 from daemon.edge.sleep import WAKE_LINE
 from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, Activity, AwaitActivity
 from daemon.edge.sleep.idleness import Idleness, Usage
-from daemon.monitoring.events.ready import say
+from daemon.local.ready import say
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
 

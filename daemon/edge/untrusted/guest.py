@@ -20,12 +20,12 @@ from daemon.cluster.fencing import beside_another, removed
 from daemon.cluster.joining import identity_of
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
 from daemon.cluster.shutdown import DRAIN_S, Leaving, ending_signals
+from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import GuestListeners, trio_listener
 from daemon.config.mesh_limits import for_handshakes, for_links
 from daemon.documents.status import Addresses
-from daemon.edge.gateway.addresses import own_addresses
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.hosted.hosting import Hosting, start_notice
 from daemon.edge.sleep.idle_watch import IdleWatch
@@ -33,11 +33,11 @@ from daemon.edge.sleep.idleness import Usage
 from daemon.edge.untrusted.guest_api import GuestApi
 from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.edge.untrusted.sponsoring import INTRODUCE, Introduce, Introduced
-from daemon.monitoring.events.events import EventLog
-from daemon.monitoring.events.headroom import Headroom, disk_in_use
-from daemon.monitoring.events.log import Journal
-from daemon.monitoring.events.ready import Ready, say
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.events import EventLog
+from daemon.local.headroom import Headroom, disk_in_use
+from daemon.local.log import Journal
+from daemon.local.ready import Ready, say
+from daemon.local.refusals import Refusals
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.messages import StreamAnswer, StreamProbe
 from gossip.service import STREAM_PROBE

@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.api.auth import principal_of_socket
-from daemon.api.problems import MEDIA_TYPE, problem
 from daemon.cluster.membership import MeshFile
 from daemon.documents.status import Addresses, Status
 from daemon.documents.system import StopLine
 from daemon.edge.untrusted.local_apps import LocalApps
-from daemon.monitoring.events.headroom import MIB, Headroom
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.headroom import MIB, Headroom
+from daemon.local.refusals import Refusals
 from daemon.version import FEATURE_LEVEL, VERSION
+from daemon.web.auth import principal_of_socket
+from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
 from storage.chunks.lazy_store import Shelf
 
 if TYPE_CHECKING:
-    from daemon.api.answers import Emit
     from daemon.api.asgi import Receive, Response, Scope, Send
+    from daemon.web.answers import Emit
 
 
 class GuestApi:
@@ -62,7 +62,7 @@ class GuestApi:
         self.addresses: Addresses = {"mesh": address, "http": "", "ingress": "", "sql": ""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        from daemon.api.answers import document  # Starlette takes 3 MB, and most hosted nodes never get a request here
+        from daemon.web.answers import document  # Starlette takes 3 MB, and most hosted nodes never get a request here
 
         try:
             response = await self._answer(scope)
@@ -73,8 +73,8 @@ class GuestApi:
         await response(scope, receive, send)
 
     async def _answer(self, scope: Scope) -> Response:
-        from daemon.api import health
-        from daemon.api.answers import Lines, document
+        from daemon.web import health
+        from daemon.web.answers import Lines, document
 
         principal_of_socket(scope.get("extensions", {}).get("freecloud.peer", {}).get("uid"))
         if health.is_probe(scope):  # a hosted node is dialled on demand, and must get requests before that

@@ -21,9 +21,9 @@ from daemon.edge.untrusted.held_orders import HeldOrders
 from daemon.edge.untrusted.orders import FETCH_BUNDLE, OFFER_ORDERS, Orders
 from daemon.edge.untrusted.own_report import OwnReport
 from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
-from daemon.secrets.replica_secrets import replica_variables
+from daemon.local.confinement import Confinement, find_confinement
 from daemon.sql.guest_tunnel import GuestTunnel
-from daemon.startup.confinement import Confinement, find_confinement
+from daemon.sql.replica_secrets import replica_variables
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from mesh.peers.peers import Peers

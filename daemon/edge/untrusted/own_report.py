@@ -14,7 +14,7 @@ from daemon.base.changes import Pulse
 from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_tell
 from daemon.edge.untrusted.orders import OrdersVersion
 from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Presence, Report
-from daemon.monitoring.metrics.node_usage import CpuUse
+from daemon.local.node_usage import CpuUse
 from daemon.version import VERSION
 from gossip.record import ReplicaReport
 from mesh.rpc.server import Caller

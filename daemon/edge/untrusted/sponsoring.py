@@ -18,8 +18,8 @@ from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
 from consensus.ledger.ledger_hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.records import Member
 from daemon.cluster.membership import told_to_guests
+from daemon.config.addresses import addresses_at_level
 from daemon.documents.nodes import NodeState
-from daemon.edge.gateway.addresses import addresses_at_level
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UsageError
 from mesh.link.hello import Hello

@@ -17,13 +17,13 @@ import trio
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import SecretRecord
+from daemon.api.services import Services
 from daemon.config.api_settings import split_name
 from daemon.files.cdn.freshness import Freshness
 from daemon.files.cdn.service import PREFIX, PUBLIC_LEVEL
 from daemon.files.cdn.settings import Settings, decode, encode, plain_host, split_host
 from daemon.secrets.bucket_keys import PREFIX as KEY_PREFIX
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UpgradeNeeded
 from mesh.http.proxies import Network, is_within
 from storage.s3.cors_rules import CorsRule

@@ -11,6 +11,7 @@ from math import inf
 
 import trio
 
+from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.documents.cdn import PurgeCounts
 from daemon.files.cdn.directory import Directory
@@ -19,7 +20,6 @@ from daemon.files.cdn.purge_queue import EVERYTHING, PATHS_MAX, PurgeQueue
 from daemon.files.cdn.settings import Cloudflare, Settings
 from daemon.monitoring.export.process import ExportProcess, ProcessFailure
 from daemon.monitoring.export.sinks.base import Delivery
-from daemon.services import Services
 from mesh.errors import FreecloudError, MissingError
 from storage.index import index_entries as entries
 from storage.index.index_uploads import UPLOADS, CompleteUpload

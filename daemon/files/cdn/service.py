@@ -13,9 +13,9 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.files.cdn.directory import Directory
     from daemon.files.cdn.purger import Purger
-    from daemon.services import Services
 
 PUBLIC_LEVEL = 19
 

@@ -15,6 +15,7 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
+from daemon.api.services import Services
 from daemon.api.views import observed
 from daemon.documents.remotes import Remote, RemoteProgress
 from daemon.files.remotes.process import RemoteProcess
@@ -22,7 +23,6 @@ from daemon.files.remotes.progress import progress_of, without_keeper
 from daemon.files.remotes.records import Records, RemoteRecord, read_records
 from daemon.files.remotes.service import FETCH, RECORD, REPORT, RemoteAnswer, RemoteRequest
 from daemon.files.remotes.source import MeshSource
-from daemon.services import Services
 from mesh.errors import DamagedError, FreecloudError, MissingError, UnavailableError
 from mesh.names import NodeId
 from scheduler.providers.remote_entries import entry_of

@@ -10,10 +10,10 @@ from itertools import count
 
 import trio
 
+from daemon.api.services import Services
 from daemon.base.children import Message
 from daemon.files.remotes import frames
 from daemon.providers.keeper.process import start_child
-from daemon.services import Services
 from mesh.errors import FailedError, FreecloudError
 from storage.backends import base
 from storage.maintenance.remote_copies import OnPage

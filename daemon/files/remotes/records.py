@@ -7,11 +7,11 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
+from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.documents.remotes import RemoteSettings
 from daemon.files.remotes.service import RECORD
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError
 from scheduler.providers.remote_entries import entry_of

@@ -14,8 +14,8 @@ from mesh.versioned import Codec, Limits
 from storage.chunks.chunks import CHUNK_BYTES
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.files.remotes.manager import Manager
-    from daemon.services import Services
     from storage.replication.replicator import Copies
 
 RECORD = "storage:remotes"

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import trio
 
-from daemon.services import Services
+from daemon.api.services import Services
 from mesh.errors import FreecloudError
 from storage.index.index_entries import WITHIN, StoredObject
 from storage.index.index_rules import PART

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from daemon.api.auth import Principal
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import Step
 from daemon.files.s3.keys import KeyStore, new_key, require_s3_level
 from daemon.files.s3.management import ensure_bucket, has_bucket, is_in_a_release
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.services import Services
+from daemon.web.auth import Principal
 from mesh.errors import ConflictError, FailedError, FreecloudError, RefusedError
 from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest, bucket_secret
 

@@ -6,11 +6,11 @@ import random
 import time
 from functools import partial
 
-from daemon.api.failures import NAMES_FILES
-from daemon.api.objects import check_room
+from daemon.api.files.objects import check_room
+from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
 from daemon.files.s3.keys import KeyLookup, KeyStore
-from daemon.services import Services
+from daemon.web.failures import NAMES_FILES
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.tracing.sampling import Sampler
 from storage.s3.app import SCOPE_ERROR, SCOPE_OPERATION, S3App

@@ -20,7 +20,7 @@ from scheduler.manifest.manifest import BUCKET_KEY
 if TYPE_CHECKING:
     import socket
 
-    from daemon.services import Services
+    from daemon.api.services import Services
     from mesh.http.server import HttpServer
 
 OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]

@@ -17,7 +17,7 @@ from daemon.monitoring.alerts.alerter import progress_of
 from mesh.errors import UpgradeNeeded
 
 if TYPE_CHECKING:
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 _STATES: dict[int, Literal["sent", "dropped"]] = {
     ledger_alerts.OPENING_DROPPED: "dropped",

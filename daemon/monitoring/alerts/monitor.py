@@ -18,7 +18,7 @@ from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.loop.sleep import Sleep, next_beat
 
 if TYPE_CHECKING:
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 PROPOSE_S = 5.0
 

@@ -17,8 +17,8 @@ from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIE
 from mesh.errors import FreecloudError
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.documents.apps import Replica
-    from daemon.services import Services
 
 SHARDS_S = 1.0
 """A long entry can keep the SQL store busy. The shards are then left out of this observation."""

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.monitoring.alerts.monitor import Monitor
-    from daemon.services import Services
 
 
 class AlertService:

@@ -1,1 +1,1 @@
-"""Events, logs, readiness and resource usage."""
+"""Derives the events of `freecloud events` from changes of the cluster state and of replicas."""

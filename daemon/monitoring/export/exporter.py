@@ -24,7 +24,7 @@ from mesh.errors import DamagedError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from consensus.ledger.records import SecretRecord
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 ATTEMPT_S = 25.0
 ITEMS_PER_MESSAGE = 200

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from consensus.ledger.ledger_state import LedgerState
-from daemon.api.string_maps import strings_of
+from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents import telemetry as documents
@@ -20,7 +20,7 @@ from daemon.monitoring.export.reports import gather, try_destination
 from daemon.monitoring.export.service import ReportRequest
 from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.export.store import Destinations, DestinationStore
-from daemon.services import Services
+from daemon.web.string_maps import strings_of
 from mesh.errors import ConflictError, ExhaustedError, FailedError, MissingError, UpgradeNeeded, UsageError
 
 TELEMETRY_LEVEL = 18

@@ -8,10 +8,10 @@ from functools import lru_cache
 
 import trio
 
+from daemon.api.services import Services
 from daemon.monitoring.export.items import Labels, Point, PointKind
 from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, Histograms, read_sample
 from daemon.monitoring.metrics.fields import Values
-from daemon.services import Services
 from scheduler.ingress.traffic import LATENCY_BOUNDS_S
 
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from daemon.monitoring.events.events import Event
+from daemon.local.events import Event
 from daemon.monitoring.export.counters import export_samples
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import LogLine, Point, PointKind
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.monitoring.export.exporter import Exporter
-    from daemon.services import Services
 
 
 async def sample_metrics(services: Services, exporter: Exporter, destination: Destination) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import trio
 
 from consensus.ledger.records import Member
+from daemon.api.services import Services
 from daemon.api.views import observed
 from daemon.base.clock import when
 from daemon.documents.telemetry import ExportCounts, ExportTest
@@ -20,7 +21,6 @@ from daemon.monitoring.export.send_queue import outcome
 from daemon.monitoring.export.service import REPORT, NodeReport, ReportRequest
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.wire import Item
-from daemon.services import Services
 from mesh.errors import FreecloudError, MissingError, UsageError
 
 NODES_AT_ONCE = 32

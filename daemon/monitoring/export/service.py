@@ -14,10 +14,10 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.monitoring.export.exporter import Exporter
     from daemon.monitoring.export.items import Notice, Span
     from daemon.monitoring.export.sinks.base import Delivery
-    from daemon.services import Services
 
 RECORD = "telemetry:destinations"
 """The secret that holds all destinations. Its colon keeps it from apps and from the API for secrets."""

@@ -13,13 +13,13 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import trio
 
 from consensus.ledger.records import Member
+from daemon.api.services import Services
 from daemon.api.views import find_member, observed
 from daemon.documents.metrics import Metrics
 from daemon.monitoring.metrics.fields import Key
 from daemon.monitoring.metrics.messages import READ_CURRENT, READ_HISTORY, Selection, TooManySeries, check_size
 from daemon.monitoring.metrics.query import Query, time_axis
 from daemon.monitoring.metrics.series import FIELDS, Combiner
-from daemon.services import Services
 from mesh.errors import FreecloudError, ProtocolError
 from mesh.names import NodeId
 from mesh.rpc.failures import sole_error

@@ -13,10 +13,10 @@ import trio
 from consensus.ledger.ledger import Ledger
 from daemon.base.clock import wall_ms
 from daemon.config.home import Home
+from daemon.local.node_usage import CpuUse, memory_use
 from daemon.monitoring.metrics.fields import BUCKETS, SECONDS, USAGE_SECONDS, Key, node_key
-from daemon.monitoring.metrics.node_usage import CpuUse, memory_use
-from daemon.secrets.replica_secrets import role_of
 from daemon.sql.database import Database
+from daemon.sql.replica_secrets import role_of
 from daemon.startup.storage_wiring import Filing
 from mesh.loop.allocator import memory_in_use
 from scheduler.agent.runner import Runner

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from daemon.api.services import Services
 from daemon.api.views import state_of
 from daemon.monitoring.metrics.fields import Key, Values
-from daemon.services import Services
 from gossip.record import ReplicaHealth
 from scheduler.ingress.traffic import STATUS_CLASSES
 

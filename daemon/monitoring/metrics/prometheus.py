@@ -10,12 +10,12 @@ from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from daemon.api.answers import Content, Give
+from daemon.api.services import Services
 from daemon.monitoring.export.counters import HELP, export_samples
 from daemon.monitoring.export.items import Labels
 from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, REPLICA, Histograms, read_sample
 from daemon.monitoring.metrics.fields import Values
-from daemon.services import Services
+from daemon.web.answers import Content, Give
 from scheduler.ingress.traffic import LATENCY_BOUNDS_S
 
 

@@ -7,12 +7,12 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
+from daemon.api.services import Services
 from daemon.base.children import Child, Message
 from daemon.base.clock import wall_ms
 from daemon.providers.keeper.notices import due_ms, restored_login
 from daemon.providers.keeper.process import start_child
 from daemon.secrets.unlocked import UNLOCK_S
-from daemon.services import Services
 from mesh.backoff import Backoff
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
 from scheduler.providers import rotation_policy as policy

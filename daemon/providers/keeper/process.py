@@ -6,8 +6,8 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from daemon.api.services import Services
 from daemon.base.children import Child, Message, spawn
-from daemon.services import Services
 from mesh.errors import FreecloudError, RefusedError
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.providers.keeper.child")

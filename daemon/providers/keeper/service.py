@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from daemon.api.services import Services
     from daemon.providers.keeper.duties import Duties
     from daemon.providers.keeper.tasks import Tasks
-    from daemon.services import Services
 
 
 class Keeper:

@@ -8,12 +8,12 @@ from functools import partial
 
 import trio
 
-from daemon.api.problems import problem
+from daemon.api.services import Services
 from daemon.base.children import Message
 from daemon.base.clock import wall_ms, when
 from daemon.documents.provider_tasks import ProviderTask, TaskRequest
 from daemon.providers.keeper.process import locked, start_child
-from daemon.services import Services
+from daemon.web.problems import problem
 from mesh.errors import (
     ConflictError,
     DeadlineError,

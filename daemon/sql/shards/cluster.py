@@ -26,7 +26,7 @@ from query.shards.shard_map import INSTANCE_PREFIX
 from query.store.tables import StoreTables
 
 if TYPE_CHECKING:
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 ASK_S = 10.0
 """For a holder to answer, including the start of its SQL process."""

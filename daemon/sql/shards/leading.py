@@ -19,7 +19,7 @@ from query.store.proposing import propose
 from query.store.refusals import CODE
 
 if TYPE_CHECKING:
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 ROUND_S = 3.0
 """A round ends without the holders that have been silent for this long. Their reports count in a later round."""

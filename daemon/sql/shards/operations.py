@@ -21,7 +21,7 @@ from query.shards.transitions import PINNED_MAX, Forget, Pin
 from query.store.refusals import CODE
 
 if TYPE_CHECKING:
-    from daemon.services import Services
+    from daemon.api.services import Services
 
 SEE = "see `freecloud db shards`"
 

@@ -15,7 +15,7 @@ from mesh.errors import DamagedError
 if TYPE_CHECKING:
     from consensus.fsm.sqlite_part import SqlitePart
     from consensus.ledger.records import Member
-    from daemon.services import Services
+    from daemon.api.services import Services
     from daemon.sql.shards.calls import ShardCalls
     from daemon.sql.shards.cluster import Cluster
     from mesh.names import NodeId

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.api.database import ARROW
+from daemon.api.sql.database import ARROW
 from daemon.config.home import Home
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError

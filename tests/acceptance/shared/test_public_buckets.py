@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.exceptions import ClientError
 
-from daemon.files.cdn.management import TEST_PATH
+from daemon.api.files.cdn_management import TEST_PATH
 from tests.e2e.cloudflare import TOKEN, ZONE, cloudflare
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.s3 import create_key, endpoint_of, s3_client

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from daemon.api.answers import Emit, Lines
+from daemon.web.answers import Emit, Lines
 from mesh.errors import MissingError
 from mesh.http.asgi import asgi_handler
 from tests.unit.http.served import wire_to

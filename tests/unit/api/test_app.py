@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from daemon.api.app import AGE_HEADER, OPENAPI_PATH, Api
-from daemon.api.auth import make_token
+from daemon.api.services import Services
 from daemon.config.config import Config
-from daemon.monitoring.events.refusals import Refusals
-from daemon.services import Services
+from daemon.local.refusals import Refusals
+from daemon.web.auth import make_token
 from mesh.http.asgi import asgi_handler
 from tests.unit.consensus.test_ledger_state import HOUR
 from tests.unit.http.served import END, wire_to

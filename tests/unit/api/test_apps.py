@@ -10,9 +10,9 @@ from typing import Any, cast
 import pytest
 
 from consensus.ledger.records import Assignment
-from daemon.api.app_exec import _chosen, _execute
-from daemon.api.deploys import _is_preparing
-from daemon.services import Services
+from daemon.api.apps.app_exec import _chosen, _execute
+from daemon.api.apps.deploys import _is_preparing
+from daemon.api.services import Services
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import MissingError, UnreachableError

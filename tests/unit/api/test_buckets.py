@@ -16,12 +16,12 @@ import trio
 
 from consensus.layout.state import Offer
 from daemon.api.app import Api
-from daemon.api.auth import make_token
-from daemon.api.objects import check_room
+from daemon.api.files.objects import check_room
+from daemon.api.services import Services
 from daemon.config.config import Config
 from daemon.config.serving_limits import OBJECT_BYTES_MAX
-from daemon.monitoring.events.refusals import Refusals
-from daemon.services import Services
+from daemon.local.refusals import Refusals
+from daemon.web.auth import make_token
 from mesh.errors import ExhaustedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.limits import HttpLimits

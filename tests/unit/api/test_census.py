@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from daemon.api import census
+from daemon.api.files import census
 from daemon.base.changes import Pulse
 
 

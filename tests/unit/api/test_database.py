@@ -15,14 +15,14 @@ import httpx
 import pytest
 import trio
 
-from daemon.api.answers import Content, Give
 from daemon.api.app import Api
-from daemon.api.auth import make_token
-from daemon.api.database import ARROW
+from daemon.api.services import Services
+from daemon.api.sql.database import ARROW
 from daemon.config.config import Config
 from daemon.config.home import Home
-from daemon.monitoring.events.refusals import Refusals
-from daemon.services import Services
+from daemon.local.refusals import Refusals
+from daemon.web.answers import Content, Give
+from daemon.web.auth import make_token
 from mesh.http.asgi import asgi_handler
 from query.errors import SqlError
 from tests.unit.api.test_app import some_time

@@ -11,9 +11,15 @@ import pytest
 import trio
 
 from consensus.ledger.records import Assignment
-from daemon.api.app_logs import own_lines
-from daemon.api.deploy_logs import LINE_CHARACTERS_MAX, OUTPUT_CHARACTERS_MAX, OutputRelay, error_line, with_full_cause
-from daemon.services import Services
+from daemon.api.apps.app_logs import own_lines
+from daemon.api.apps.deploy_logs import (
+    LINE_CHARACTERS_MAX,
+    OUTPUT_CHARACTERS_MAX,
+    OutputRelay,
+    error_line,
+    with_full_cause,
+)
+from daemon.api.services import Services
 from mesh.errors import FailedError
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import explain_error

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.api.digests import digests_of
+from daemon.api.files.digests import digests_of
 from mesh.errors import UsageError
 from tests.unit.api.test_buckets import api
 

@@ -14,10 +14,10 @@ import trio
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger.records import Member, MemberStatus
-from daemon.api.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
+from daemon.api.cluster.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
+from daemon.api.services import Services
 from daemon.base.changes import Pulse
 from daemon.documents.nodes import NodeLeaving
-from daemon.services import Services
 from gossip.members import MemberState
 from mesh.errors import RefusedError
 from storage.maintenance.audit import Spared

@@ -11,7 +11,7 @@ from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_log_buffer import BYTES_MAX, LINES_MAX, Line, LogBuffer
 from daemon.dashboard.live_outbox import Feed, Outbox
 from daemon.dashboard.live_state import follow_state
-from daemon.monitoring.events.events import EVENTS_KEPT, EventLog
+from daemon.local.events import EVENTS_KEPT, EventLog
 from scheduler.log_cursor import Cursor
 
 

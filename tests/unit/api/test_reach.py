@@ -10,9 +10,9 @@ from typing import Any, cast
 import pytest
 
 from consensus.ledger.records import Member
-from daemon.api.nodes import _answers, _find_at
+from daemon.api.cluster.nodes import _answers, _find_at
+from daemon.api.services import Services
 from daemon.cluster.discovery.address_book import AddressBook
-from daemon.services import Services
 from gossip.messages import StreamAnswer, StreamProbe
 from gossip.service import STREAM_PROBE
 from mesh.errors import UnreachableError

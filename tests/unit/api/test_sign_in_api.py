@@ -13,7 +13,7 @@ from daemon.api.app import Api
 from daemon.config.config import Config
 from daemon.dashboard.browser_keys import signed_message
 from daemon.dashboard.sign_in_api import SIGN_IN_LIFE_MS, TEMPORARY_LIFE_MS
-from daemon.monitoring.events.refusals import Refusals
+from daemon.local.refusals import Refusals
 from mesh.errors import NoQuorumError, OutcomeUnknown
 
 ORIGIN = "http://127.0.0.1:6780"

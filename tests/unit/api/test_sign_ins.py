@@ -3,9 +3,9 @@
 import pytest
 
 from consensus.ledger.records import ApiToken
-from daemon.dashboard import sign_ins as limits
 from daemon.dashboard.browser_keys import browser_name
-from daemon.dashboard.sign_ins import SignIns, Temporary
+from daemon.web import sign_ins as limits
+from daemon.web.sign_ins import SignIns, Temporary
 from mesh.errors import ExhaustedError, RefusedError
 
 

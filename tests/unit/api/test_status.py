@@ -10,8 +10,8 @@ import pytest
 from cli.commands.status import _quorum
 from consensus.proposals.outcomes import Quorum
 from consensus.proposals.proposals import ProposalStatistics
-from daemon.api.status import _trouble, no_quorum_warning, quorum_document
-from daemon.services import Services
+from daemon.api.cluster.status import _trouble, no_quorum_warning, quorum_document
+from daemon.api.services import Services
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
 

@@ -13,11 +13,11 @@ import trio.testing
 from consensus.ledger.ledger_entries import Admit, ChangeMember
 from consensus.ledger.records import MemberStatus
 from consensus.raft.messages import Configuration
-from daemon.api.system import _stop
+from daemon.api.cluster.system import _stop
+from daemon.api.services import Services
 from daemon.base.changes import Pulse
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
-from daemon.services import Services
 from gossip.members import MemberState
 from tests.unit.consensus.test_ledger_state import member
 from tests.unit.mesh.test_lines import until

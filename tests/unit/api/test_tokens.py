@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus.ledger.records import ApiToken
-from daemon.api.tokens import _id_of
+from daemon.api.access.tokens import _id_of
 from mesh.errors import UsageError
 
 TOKENS = {

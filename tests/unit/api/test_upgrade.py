@@ -10,7 +10,7 @@ import pytest
 
 from cli.versions import are_mixed, mismatch_warning, upgrade_text, version_fields
 from consensus.ledger.records import Member
-from daemon.api.upgrade import reported_level, upgrade_document
+from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.version import FEATURE_LEVEL, VERSION
 from tests.unit.consensus.test_ledger_state import member
 

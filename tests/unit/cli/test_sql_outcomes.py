@@ -9,8 +9,8 @@ import trio.testing
 
 from cli import output
 from cli.demo.demo_database import ATTEMPTS, Visitors, _store
-from daemon.api.problems import problem
 from daemon.client import problem_to_error
+from daemon.web.problems import problem
 from query.errors import SqlError
 from query.pgwire.client import PgClient
 from query.pgwire.replies import error_response

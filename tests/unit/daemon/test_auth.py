@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.records import ApiToken
-from daemon.api.auth import OWNER, Throttle, make_token, principal_of_socket, principal_of_token
+from daemon.web.auth import OWNER, Throttle, make_token, principal_of_socket, principal_of_token
 from mesh.errors import ExhaustedError, RefusedError
 
 NOW_MS = 1_000_000

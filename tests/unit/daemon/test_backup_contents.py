@@ -62,7 +62,7 @@ PARTS_LEFT_OUT = {
 }
 
 WRITERS = {
-    "daemon/api/secrets.py": "NAME",
+    "daemon/api/apps/secrets.py": "NAME",
     "daemon/backup/restoring.py": "backup:login:",
     "daemon/backup/target.py": "backup:restore",
     "daemon/files/cdn/directory.py": "public:",

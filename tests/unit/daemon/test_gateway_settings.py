@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from daemon.config.addresses import addresses_at_level, own_addresses
 from daemon.config.config import load_config
 from daemon.documents.status import Addresses
-from daemon.edge.gateway.addresses import addresses_at_level, own_addresses
 from daemon.edge.gateway.settings import gateway_notices, ingress_config
 from mesh.http.limits import GatewayMode
 

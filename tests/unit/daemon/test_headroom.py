@@ -13,7 +13,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits, limits_of
-from daemon.monitoring.events.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
+from daemon.local.headroom import HAND_OVER_S, LOOK_S, MIB, WATCH_S, DiskUse, Headroom, disk_in_use
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError, UsageError
 from mesh.loop.allocator import memory_in_use
 from tests.unit.consensus.memory_disk import MemoryDisk

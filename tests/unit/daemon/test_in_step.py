@@ -13,7 +13,7 @@ from daemon.cluster import ledger_sync as in_step
 from daemon.cluster.ledger_sync import InStep
 from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file, trusted_peers
 from daemon.config.home import Home
-from daemon.monitoring.events.events import EventLog
+from daemon.local.events import EventLog
 from gossip.events import MemberAlive
 from mesh.security.trust import TrustStore
 from tests.unit.consensus.test_ledger import mesh_of, soon, token

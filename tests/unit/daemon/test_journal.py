@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from daemon.monitoring.events.events import EventLog
-from daemon.monitoring.events.log import FILE_BYTES_MAX, STDERR, Journal
+from daemon.local.events import EventLog
+from daemon.local.log import FILE_BYTES_MAX, STDERR, Journal
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from consensus.replica.group_effects import GroupConfig
 from daemon.config.limits import LIMITS, OLD_NAMES, NodeLimits, limits_of
 from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
 from daemon.config.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
-from daemon.monitoring.events.events import EventLog
+from daemon.local.events import EventLog
 from mesh.errors import UsageError
 from mesh.link.mux_events import MuxConfig
 from mesh.security.handshake_limits import HandshakeLimits

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import trio
 
-from daemon.api import links
-from daemon.api.link_views import as_paths, keeps_quorum_without, merge_reports
-from daemon.api.links import ASKED_MAX
+from daemon.api.cluster import links
+from daemon.api.cluster.link_views import as_paths, keeps_quorum_without, merge_reports
+from daemon.api.cluster.links import ASKED_MAX
 from mesh.errors import UnreachableError
 from mesh.peers.link_report import CODEC, LINKS_LEVEL, LINKS_MAX, LinkReport, OpenLink, PathReport
 from mesh.peers.path_status import Obstacle, PeerPath

@@ -16,7 +16,7 @@ from consensus.groups.directory import SLOTS
 from daemon.cluster.fencing import StartOver
 from daemon.config.config import Config
 from daemon.config.home import Home
-from daemon.monitoring.events.ready import Ready
+from daemon.local.ready import Ready
 from daemon.startup import supervisor
 from daemon.startup.supervisor import LIVES_MAX, run_node
 from mesh.errors import DamagedError, FailedError, FencedError

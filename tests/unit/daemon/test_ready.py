@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.monitoring.events.ready import Ready, say
+from daemon.local.ready import Ready, say
 from mesh.names import NodeId
 
 

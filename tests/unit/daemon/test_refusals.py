@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from daemon.documents.status import RefusalKind
-from daemon.monitoring.events.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
+from daemon.local.refusals import SETTLING_S, TELL_EVERY_S, WHAT, Refusals
 from mesh.errors import ExhaustedError, RefusedError, UsageError
 from mesh.http.server import HttpStatistics
 from mesh.link.frame_rate import AT_ONCE_MAX

@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 import trio
 
-from daemon.api.failures import keep_names_out_of_the_log
 from daemon.files.s3 import port
 from daemon.files.s3.keys import CATCH_UP_S, KeyLookup
+from daemon.web.failures import keep_names_out_of_the_log
 from mesh.errors import NoQuorumError, UnavailableError
 from mesh.http.asgi import asgi_handler
 from tests.unit.http.served import wire_to

@@ -18,7 +18,7 @@ import trio.testing
 from daemon.base.changes import Pulse
 from daemon.base.clock import wall_ms
 from daemon.config.home import Home
-from daemon.monitoring.events.events import EventLog
+from daemon.local.events import EventLog
 from daemon.monitoring.export import accounts, process
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.exporter import Exporter

@@ -9,7 +9,6 @@ import trio.testing
 
 from cli.providers.vault import DAY_MS, describe_rotation
 from consensus.ledger.ledger_vault import PutEntry, for_vault
-from daemon.api.auth import Principal, granted
 from daemon.providers.vault import (
     create_vault,
     open_as_keeper,
@@ -19,6 +18,7 @@ from daemon.providers.vault import (
     vault_status,
 )
 from daemon.secrets.unlocked import CHECK_S, UNLOCK_S, UnlockedKey
+from daemon.web.auth import Principal, granted
 from mesh.errors import DamagedError, OutcomeUnknown
 from scheduler.providers.credential import Credential
 from scheduler.providers.vault.encryption import Metadata, encrypt_entry

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from daemon.config.limits import NodeLimits
-from daemon.monitoring.events.headroom import DiskUse, Headroom, sql_memory_bytes
-from daemon.monitoring.metrics.node_usage import CpuUse, memory_use
+from daemon.local.headroom import DiskUse, Headroom, sql_memory_bytes
+from daemon.local.node_usage import CpuUse, memory_use
 from scheduler.manifest.manifest import Resources
 from scheduler.runtimes.capacity import (
     Capacity,

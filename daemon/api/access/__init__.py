@@ -1,0 +1,1 @@
+"""Authentication of callers, API tokens, and the checks of Host and Origin."""

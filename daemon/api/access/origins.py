@@ -1,0 +1,107 @@
+"""Checks that a request over TCP was meant for this node and does not come from a foreign page (attacks 29 and 30).
+
+A page in the owner's browser can point a name of its own at this machine (DNS rebinding): its requests then arrive
+here with that name as their Host. So Host must be a name or an address that is this node's. An address cannot be
+rebound: where the node listens beyond loopback, every address is good, for it may have many.
+
+Origin must be this node's, or the API origin of another member, whose dashboard continues here when that node fails.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from urllib.parse import urlsplit
+
+import trio
+
+from daemon.api.access.member_origins import MemberOrigins, api_origins, is_local
+from daemon.api.asgi import Request
+from daemon.api.services import Services
+from daemon.config.api_urls import api_origin, named_origins
+from daemon.config.config import is_loopback, split_address
+from gossip.events import Lagged, RecordChanged
+from mesh.errors import RefusedError
+
+
+class Origins:
+    """The names that one node goes by, and the origins that may call it."""
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._address = services.addresses["http"]
+        advertised = [services.config.advertise] if services.config.advertise else []
+        names = {"localhost", "127.0.0.1", "::1"}
+        names |= {split_address(each)[0].lower() for each in (self._address, *advertised)}
+        self._named = named_origins(services.config, services.addresses)
+        names |= {host_name(urlsplit(origin).netloc) for origin in self._named}
+        self._beyond_loopback = not is_loopback(self._address)
+        if self._beyond_loopback:
+            names.add(socket.gethostname().lower())
+        self._names = frozenset(names)
+        self._members = MemberOrigins()
+
+    def check(self, request: Request) -> str | None:
+        """Raise RefusedError for a foreign Host or Origin. Return the Origin if it is another member's."""
+        host = self._check_host(request)
+        origin = request.headers.get("origin")
+        if origin is None or origin.lower() in (f"http://{host}", f"https://{host}", *self._named):
+            return None
+        self._update_members()
+        if not self._members.admits(origin.lower()):
+            why = "the Origin header is not the API address of a node of this mesh"
+            raise RefusedError("cross-origin request rejected", why=why, code="origin")
+        return origin
+
+    def _check_host(self, request: Request) -> str:
+        """Return the Host header in lower case, or raise RefusedError if it is foreign."""
+        host = request.headers.get("host", "")
+        if not self._is_ours(host_name(host)):
+            raise RefusedError(
+                "request rejected", why="the Host header is not a name or address of this node", code="host"
+            )
+        return host.lower()
+
+    def is_own(self, origin: str) -> bool:
+        """Return whether this is an origin at which another node's dashboard finds this node, and no other."""
+        config, addresses = self._services.config, self._services.addresses
+        self._update_members()
+        derived = api_origins(self._address, [config.advertise or addresses["mesh"]])
+        is_known = origin in (*self._named, *derived) or origin == api_origin(config, addresses)
+        return is_known and (self._members.is_one_machine or not is_local(origin))
+
+    def for_link(self, request: Request) -> str:
+        """Return the origin for a sign-in link: the one that the caller used, unless it used the unix socket."""
+        if "freecloud.peer" in request.scope.get("extensions", {}):
+            return api_origin(self._services.config, self._services.addresses)
+        host = request.headers["host"].lower()
+        is_proxied = f"https://{host.removesuffix(':443')}" in self._named
+        return f"{'https' if is_proxied else request.scope['scheme']}://{host}"
+
+    async def watch_members(self) -> None:
+        """Note members' addresses as they arrive, because gossip forgets a node as soon as it is removed."""
+        with self._services.gossip.watch() as events:
+            self._update_members()
+            async for event in events:
+                if isinstance(event, RecordChanged | Lagged):
+                    self._update_members()
+
+    def _update_members(self) -> None:
+        records = [view.record for view in self._services.gossip.view().values() if view.record is not None]
+        self._members.update(records, trio.current_time())
+
+    def _is_ours(self, name: str) -> bool:
+        if name in self._names:
+            return True
+        try:
+            ipaddress.ip_address(name)
+        except ValueError:
+            return False
+        return self._beyond_loopback
+
+
+def host_name(host: str) -> str:
+    """The name in a Host header, without its port and brackets."""
+    if host.startswith("["):
+        return host[1:].partition("]")[0].lower()
+    return host.partition(":")[0].lower()

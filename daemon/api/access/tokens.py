@@ -1,0 +1,106 @@
+"""API tokens: made once, shown once, kept as a hash in the ledger."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
+from consensus.ledger.records import ApiToken
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
+from daemon.web.auth import SCOPES, make_token
+from daemon.web.sign_ins import is_browser
+from mesh.errors import MissingError, UsageError
+
+LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000
+"""Ten years: longer than any token should live, and a time that a calendar can show."""
+
+CREATE = schema(("name", "scopes", "life_ms"), name="string", scopes="string[]", life_ms="integer")
+
+
+async def list_tokens(call: Call) -> Tokens:
+    tokens = sorted(call.auth.records().values(), key=lambda token: token.created_ms)
+    return {"tokens": [token_document(token) for token in tokens]}
+
+
+def token_document(token: ApiToken) -> Token:
+    return {
+        "id": token.token_id,
+        "kind": "browser" if is_browser(token.token_id) else "api",
+        "name": token.name,
+        "scopes": [scope for scope in SCOPES if scope in token.scopes],
+        "created_at": when(token.created_ms),
+        "expires_at": when(token.expires_ms),
+    }
+
+
+async def create_token(call: Call) -> NewToken:
+    wanted = await json_of(call, CREATE)
+    unknown = [scope for scope in wanted["scopes"] if scope not in SCOPES]
+    if unknown or not wanted["scopes"]:
+        raise UsageError("a token needs one or more valid scopes", why=f"valid scopes: {', '.join(SCOPES)}")
+    if not 1 <= len(wanted["name"]) <= 63 or not wanted["name"].isprintable():
+        raise UsageError("a token name must be 1 to 63 printable characters")
+    if not 0 < wanted["life_ms"] <= LIFE_MS_MAX:
+        raise UsageError("a token's lifetime must be more than 0 and at most ten years")
+    text, token_id, secret_hash = make_token(call.services.identity.certificate)
+    scopes = tuple(sorted(set(wanted["scopes"])))
+    token = ApiToken(token_id, wanted["name"], secret_hash, scopes, created_ms=0, expires_ms=0)
+    entry = PutApiToken(token, life_ms=wanted["life_ms"])
+    await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
+    return {"id": token_id, "token": text}
+
+
+async def revoke_token(call: Call) -> TokenRevoked:
+    token_id = _id_of(call.path("id"), call.auth.records())
+    await revoke(call, token_id)
+    return {"id": token_id}
+
+
+async def revoke(call: Call, token_id: str) -> None:
+    """Revoke an API token or a browser sign-in."""
+    temporary = call.auth.sign_ins.temporary.get(token_id)
+    if temporary is not None:
+        call.auth.sign_ins.forget(token_id)
+        call.services.pulse.beat()
+        if temporary.may_store:  # it never reached the cluster state
+            return
+    try:
+        await call.services.ledger.propose(RevokeApiToken(token_id), deadline=change_deadline(call.services))
+    except MissingError as error:  # asked of the ledger: this node's copy may not know the token yet
+        if temporary is None:
+            raise MissingError(error.what, hint="see `freecloud auth tokens list`") from error
+    call.auth.sign_ins.forget(token_id)
+
+
+def _id_of(given: str, tokens: Mapping[str, ApiToken]) -> str:
+    """The id that is meant by it, or by a name that one token alone has."""
+    named = [token.token_id for token in tokens.values() if token.name == given]
+    if given in tokens or not named:
+        return given
+    if len(named) > 1:
+        raise UsageError(
+            f"{len(named)} API tokens are named {given!r}", hint=f"use one of these ids: {', '.join(sorted(named))}"
+        )
+    return named[0]
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/tokens", "admin", "List API tokens and browser sign-ins", list_tokens, Tokens),
+    Operation(
+        "POST",
+        "/v1/tokens",
+        "admin",
+        "Create an API token, which is shown only once",
+        create_token,
+        NewToken,
+        CREATE,
+        adds=True,
+    ),
+    Operation(
+        "DELETE", "/v1/tokens/{id}", "admin", "Revoke an API token or a browser sign-in", revoke_token, TokenRevoked
+    ),
+)

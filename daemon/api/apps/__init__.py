@@ -1,0 +1,1 @@
+"""The routes for apps: deploys, logs, secrets, domains and commands."""

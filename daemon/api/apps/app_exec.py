@@ -1,0 +1,105 @@
+"""The route that runs a command in a replica's environment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from consensus.ledger.records import Assignment
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.api.views import app_document, by_name, observed, report_of
+from daemon.base.clock import deadline_in
+from daemon.documents.apps import ExecLine
+from daemon.web.answers import LINES, Emit, Lines
+from gossip.record import ReplicaHealth
+from mesh.errors import FreecloudError, MissingError, UsageError
+from mesh.names import NodeId
+from scheduler.runtimes.logs import escape_controls
+from scheduler.runtimes.messages import ExecRequest
+from scheduler.untrusted_output import check_line
+
+EXEC = schema(("command",), command="string[]", replica="string")
+EXEC_S_MAX = 300.0
+
+
+async def exec_app(call: Call) -> Lines[ExecLine]:
+    wanted = await json_of(call, EXEC)
+    assignment = choose_replica(call.services, call.path("name"), wanted)
+    request = ExecRequest(assignment.replica_id, tuple(wanted["command"]))
+    return Lines(lambda emit: _execute(call.services, assignment.node, request, emit))
+
+
+def app_of_websocket(path: str) -> str | None:
+    """Return the app's name if this is the path of an exec session (`exec_websocket.py`)."""
+    match path.split("/"):
+        case ["", "v1", "apps", name, "exec"] if name.isprintable():
+            return name
+    return None
+
+
+def choose_replica(services: Services, name: str, wanted: dict[str, Any]) -> Assignment:
+    """Check a request and return the replica that it names; otherwise any, preferably a healthy, trusted one."""
+    app = app_document(services, name)
+    if not wanted["command"] or any("\0" in word for word in wanted["command"]):
+        raise UsageError("invalid command", why="it must not be empty or contain a NUL character")
+    if app.get("idle"):
+        raise MissingError(
+            f"{name} has no replica to run the command in",
+            why="it is scaled to zero",
+            hint="send it a request to start one, or set `autoscale.min` to 1",
+        )
+    state = services.ledger.state
+
+    def rank(each: Assignment) -> tuple[bool, bool]:
+        return not _is_healthy(services, each), not state.members[each.node].trusted
+
+    return _chosen(state.assignments.values(), name, wanted.get("replica") or "", rank)
+
+
+def _chosen(
+    assignments: Iterable[Assignment], name: str, named: str, rank: Callable[[Assignment], tuple[bool, bool]]
+) -> Assignment:
+    placed = {each.replica_id: each for each in assignments if each.app == name}
+    if not placed:
+        raise MissingError(f"{name} has no replica to run the command in", hint=f"see `freecloud apps why {name}`")
+    if named:
+        if named not in placed:
+            raise MissingError(f"{name} has no replica {named!r}", hint=f"see `freecloud apps show {name}`")
+        return placed[named]
+    return min(placed.values(), key=lambda each: (rank(each), each.replica_id))
+
+
+def _is_healthy(services: Services, assignment: Assignment) -> bool:
+    report, _ = report_of(services, assignment)
+    is_alive = observed(services, assignment.node).state == "alive"
+    return is_alive and report is not None and report.health is ReplicaHealth.HEALTHY
+
+
+async def _execute(services: Services, node_id: NodeId, request: ExecRequest, emit: Emit[ExecLine]) -> None:
+    try:
+        async with services.exec.run(node_id, request, deadline=deadline_in(EXEC_S_MAX)) as pieces:
+            async for piece in pieces:
+                for line in piece.lines:
+                    check_line(line)
+                    await emit({"stream": line.stream, "text": escape_controls(line.text), "exit_code": None})
+                if piece.exit_code is not None:
+                    text = f"ended: exit status {piece.exit_code}"  # as the logs of replicas have it
+                    await emit({"stream": "freecloud", "text": text, "exit_code": piece.exit_code})
+    except FreecloudError as error:
+        raise by_name(services, error) from error
+
+
+OPERATIONS = (
+    Operation(
+        "POST",
+        "/v1/apps/{name}/exec",
+        "admin",
+        "Run a command in a replica's environment",
+        exec_app,
+        ExecLine,
+        EXEC,
+        LINES,
+    ),
+)

@@ -1,0 +1,53 @@
+"""Detection for clients that cannot run it themselves, such as a browser. The node stores nothing."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.documents.detection import Detection
+from daemon.web.string_maps import strings_of
+from mesh.errors import ExhaustedError
+from scheduler.bundles.archive import ENTRIES_MAX
+
+DETECT = schema(
+    ("folder", "files"),
+    folder="string",
+    files="string[]",
+    listing="string",
+    texts="object",
+    name="string",
+    process="string",
+    database="boolean",
+)
+
+
+async def detect_app(call: Call) -> Detection:
+    from daemon.apps.detection.detect import detect  # loaded on first use, to keep an idle node small
+
+    request = await json_of(call, DETECT)
+    work = partial(
+        detect,
+        request["folder"],
+        [*request["files"], *_listed(request.get("listing") or "")],
+        strings_of(request, "texts"),
+        name=request.get("name") or "",
+        process=request.get("process") or "",
+        database=request.get("database") is not False,
+    )
+    return await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
+
+
+def _listed(listing: str) -> list[str]:
+    """Split the NUL-separated paths of a project that has more files than an array in a request may hold."""
+    if listing.count("\0") >= ENTRIES_MAX:
+        raise ExhaustedError("field 'listing' has too many paths", why=f"the limit is {ENTRIES_MAX}", code="limit.body")
+    return [path for path in listing.split("\0") if path]
+
+
+OPERATIONS = (
+    Operation("POST", "/v1/apps/detect", "deploy", "Choose a manifest for a project", detect_app, Detection, DETECT),
+)

@@ -1,0 +1,197 @@
+"""Domains: list, add and remove them, and check those of a manifest."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, RetryOrder, for_domains
+from consensus.ledger.ledger_state import LedgerState
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.apps.domains.ownership import custom_domains, listed_domains, public_names, serves_http
+from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains, DomainSource
+from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError
+from scheduler.manifest.domain_names import normalize_domain
+from scheduler.manifest.manifest import APPS_LEVEL, Manifest
+
+ADD = schema(("name", "app"), name="string", app="string")
+LIST = schema((), app="string")
+
+
+def domain_urls(services: Services, app: str) -> list[str]:
+    """Return an app's URLs under its public names."""
+    return [services.domains.url(name) for name in services.domains.names_of(app)]
+
+
+async def check_domains(services: Services, manifest: Manifest, text: str) -> None:
+    """Refuse a manifest that lists a domain of another app.
+
+    Raises:
+        ManifestError: With the line of that domain in the text.
+        NoQuorumError: The current owners are unknown.
+    """
+    if not manifest.domains:
+        return
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    state = services.ledger.state
+    owners, taken = public_names(state), set(custom_domains(state))
+    for position, name in enumerate(manifest.domains):
+        taken.add(name)
+        if (owner := owners.get(name, manifest.name)) != manifest.name:
+            what, hint = f"domain {name} belongs to app {owner}", _how_to_free(state, name, owner)
+        elif len(taken) > DOMAINS_MAX:
+            what, hint = f"cannot add domain {name}: the limit is {DOMAINS_MAX} domains", "remove one that is not used"
+        else:
+            continue
+        line, column = _place_of_domain(text, position)
+        raise ManifestError(what, line=line, column=column, hint=hint)
+
+
+def _place_of_domain(text: str, position: int) -> tuple[int, int]:
+    from scheduler.manifest import yaml_nodes
+
+    top = yaml_nodes.read_tree(text)
+    assert isinstance(top, yaml_nodes.Mapping), "the manifest has been parsed"
+    node = next(value for key, value in top.entries if key.text == "domains")
+    item = node.items[position] if isinstance(node, yaml_nodes.Sequence) else node
+    return item.line, item.column
+
+
+async def list_domains(call: Call) -> Domains:
+    services, app = call.services, call.query("app")
+    if app and app not in services.ledger.state.apps:
+        raise _no_app(app)
+    names = {name: owner for name, owner in sorted(public_names(services.ledger.state).items()) if app in ("", owner)}
+    authority, issued = services.domains.authority(), services.domains.certificates.issued()
+    return {
+        "domains": [_document(services, name, owner, issued) for name, owner in names.items()],
+        "acme_directory": authority.directory if authority else None,
+    }
+
+
+async def add_domain(call: Call) -> Domain:
+    wanted = await json_of(call, ADD)
+    name, app = _normalized(wanted["name"]), wanted["app"]
+    ledger, deadline = call.services.ledger, change_deadline(call.services)
+    await ledger.read_barrier(deadline=deadline)
+    state = ledger.state
+    if state.mesh is None or state.mesh.feature_level < APPS_LEVEL:
+        raise UpgradeNeeded("cannot add a domain", why="some nodes run an older version", hint="upgrade all nodes")
+    if app not in state.apps:
+        raise _no_app(app)
+    if not serves_http(state, state.apps[app]):
+        raise UsageError(f"cannot add a domain to app {app}", why="it is a worker and serves no HTTP")
+    if (owner := public_names(state).get(name, app)) != app:
+        hint = _how_to_free(state, name, owner)
+        raise RefusedError(f"domain {name} belongs to app {owner}", hint=hint, code="domain.taken")
+    record = state.domains.records.get(name)
+    if record is not None and record.app != app:  # its app has let it go, and the leader has not dropped it yet
+        await ledger.propose(for_domains(DropDomain(name, record.index)), deadline=deadline)
+    await ledger.propose(for_domains(AddDomain(name, app, by_command=True)), deadline=deadline)
+    return _document(call.services, name, app, call.services.domains.certificates.issued())
+
+
+async def remove_domain(call: Call) -> DomainRemoved:
+    ledger, deadline = call.services.ledger, change_deadline(call.services)
+    name, app = await _find(call, deadline)
+    if (source := _source(ledger.state, name, app)) != "command":
+        hint = _how_to_free(ledger.state, name, app)
+        why = f"the manifest of app {app} lists it" if source == "manifest" else "it comes from a wildcard suffix"
+        raise RefusedError(f"cannot remove domain {name}", why=why, hint=hint, code="domain.configured")
+    await ledger.propose(for_domains(DropDomain(name, ledger.state.domains.records[name].index)), deadline=deadline)
+    return {"name": name, "app": app}
+
+
+async def retry_domain(call: Call) -> Domain:
+    services, deadline = call.services, change_deadline(call.services)
+    name, app = await _find(call, deadline)
+    if name in services.ledger.state.domains.orders:
+        await services.ledger.propose(for_domains(RetryOrder(name)), deadline=deadline)
+    return _document(services, name, app, services.domains.certificates.issued())
+
+
+async def _find(call: Call, deadline: float) -> tuple[str, str]:
+    """Return the domain in the request's path, and its app."""
+    name = _normalized(call.path("name"))
+    await call.services.ledger.read_barrier(deadline=deadline)
+    app = public_names(call.services.ledger.state).get(name)
+    if app is None:
+        raise MissingError(f"domain {name} not found", hint="see `freecloud domains list`")
+    return name, app
+
+
+def _normalized(text: str) -> str:
+    try:
+        return normalize_domain(text)
+    except ValueError as error:
+        raise UsageError(f"invalid domain {text[:300]!r}", why=str(error)) from error
+
+
+def _no_app(name: str) -> MissingError:
+    return MissingError(f"app {name!r} not found", hint="see `freecloud apps list`")
+
+
+def _source(state: LedgerState, name: str, app: str) -> DomainSource:
+    if app in state.apps and name in listed_domains(state, state.apps[app]):
+        return "manifest"
+    record = state.domains.records.get(name)
+    return "command" if record is not None and record.app == app and record.by_command else "suffix"
+
+
+def _how_to_free(state: LedgerState, name: str, app: str) -> str:
+    return {
+        "manifest": f"remove it from the app.yaml of {app} and deploy that app again",
+        "command": f"run `freecloud domains remove {name}` first",
+        "suffix": f"to free it, remove app {app} or change --domain-suffix",
+    }[_source(state, name, app)]
+
+
+def _document(services: Services, name: str, app: str, issued: Mapping[str, Issued]) -> Domain:
+    return {
+        "name": name,
+        "app": app,
+        "source": _source(services.ledger.state, name, app),
+        "url": services.domains.url(name),
+        "certificate": _certificate(services, name, issued),
+    }
+
+
+def _certificate(services: Services, name: str, issued: Mapping[str, Issued]) -> Certificate:
+    stored, order = issued.get(name), services.ledger.state.domains.orders.get(name)
+    expires_at = when(stored.not_after_ms) if stored else None
+    found: Certificate = {
+        "state": "off",
+        "expires_at": expires_at,
+        "next_attempt_at": None,
+        "error": None,
+        "hint": None,
+    }
+    if services.domains.authority() is None:
+        return found
+    if order is not None and order.problem:
+        found["error"], found["hint"] = order.detail, cure(order)
+    is_waiting = order is not None and not order.running and order.next_ms > wall_ms()
+    if order is not None and is_waiting:
+        found["next_attempt_at"] = when(order.next_ms)
+    if stored is not None:
+        found["state"] = "valid" if wall_ms() < stored.not_after_ms else "expired"
+        if order is None:
+            found["next_attempt_at"] = when(stored.renew_ms)
+    elif order is None and len(issued.keys() | services.ledger.state.domains.orders.keys()) >= CERTIFICATES_MAX:
+        found["state"], found["hint"] = "failed", "remove a domain or an app that is not used"
+        found["error"] = f"the mesh has reached its limit of {CERTIFICATES_MAX} certificates"
+    else:
+        found["state"] = "failed" if is_waiting else "pending"
+    return found
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/domains", "read", "List domains and their certificates", list_domains, Domains, query=LIST),
+    Operation("POST", "/v1/domains", "deploy", "Add a domain to an app", add_domain, Domain, ADD, adds=True),
+    Operation("DELETE", "/v1/domains/{name}", "deploy", "Remove a domain", remove_domain, DomainRemoved),
+    Operation("POST", "/v1/domains/{name}/retry", "deploy", "Retry a failed certificate order", retry_domain, Domain),
+)

@@ -1,0 +1,191 @@
+"""`apps exec` with input and a terminal: a WebSocket at /v1/apps/{name}/exec, relayed to the replica's node.
+
+A binary message is a stream number (0 stdin, 1 stdout, 2 stderr) and data. A text message is a JSON object:
+
+    client   {"command": [...], "replica": ID, "tty": true, "term": "xterm", "rows": 24, "columns": 80}   first
+             {"type": "resize", "rows": N, "columns": N}
+             {"type": "eof"}                      the end of input
+             {"type": "ack", "bytes": N}          N more bytes of output have been consumed
+    node     {"type": "started", "replica": ID, "window": N, "trusted": false if the replica's node is untrusted}
+             {"type": "ack", "bytes": N}          N more bytes of input have been consumed
+             {"type": "exit", "exit_code": N, "reason": TEXT}   or   {"problem": {...}}   last
+
+Each side may have `window` bytes of data unacknowledged. Closing the WebSocket ends the command.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any
+
+import trio
+
+from consensus.ledger.records import Assignment
+from daemon.api.apps.app_exec import choose_replica
+from daemon.api.asgi import Receive, Send
+from daemon.api.body import parse
+from daemon.api.operations import schema
+from daemon.api.services import Services
+from daemon.api.views import by_name
+from daemon.base.clock import deadline_in
+from daemon.web.answers import Allow
+from daemon.web.problems import problem
+from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded, UsageError
+from mesh.http.messages import PeerGone
+from mesh.link.methods import rebuilt
+from mesh.rpc.failures import leaves_of, sole_error
+from scheduler import exec_messages as messages
+from scheduler.app_exec import check_command
+from scheduler.exec_messages import DATA_BYTES_MAX, STDIN, WINDOW_BYTES, ExecChannel
+from scheduler.manifest.manifest import APPS_LEVEL
+from scheduler.runtimes.logs import escape_controls
+
+START = schema(
+    ("command",), command="string[]", replica="string", tty="boolean", term="string", rows="integer", columns="integer"
+)
+CONTROL = schema(("type",), type="string", rows="integer", columns="integer", bytes="integer")
+
+FIRST_MESSAGE_S_MAX = 10.0
+CONNECT_S_MAX = 20.0
+CHECK_TOKEN_EVERY_S = 2.0
+TEXT_BYTES_MAX = 256 * 1024
+TERM_LENGTH_MAX = 64
+
+
+async def serve_exec(services: Services, app: str, allow: Allow, receive: Receive, send: Send) -> None:
+    """Accept the WebSocket of an authorized client and serve it. Errors from here on are sent as messages."""
+    await receive()
+    with suppress(PeerGone):
+        await send({"type": "websocket.accept"})
+        client = _Client(allow, receive, send)
+        try:
+            await _serve(services, app, client)
+        except (FreecloudError, BaseExceptionGroup) as failure:
+            if any(isinstance(leaf, PeerGone) for leaf in leaves_of(failure)):
+                return
+            error = by_name(services, sole_error(failure))
+            services.refusals.add_error(error)
+            await client.send_text({"problem": problem(error)})
+
+
+async def _serve(services: Services, app: str, client: _Client) -> None:
+    first = None
+    with trio.move_on_after(FIRST_MESSAGE_S_MAX):
+        first = await client.receive()
+    if not isinstance(first, str):
+        raise UsageError(f"the first message must be a JSON object, sent within {FIRST_MESSAGE_S_MAX:g} s")
+    wanted = _parse(first, START)
+    assignment = choose_replica(services, app, wanted)
+    check_command(tuple(wanted["command"]))
+    _check_level(services, assignment)
+    terminal = (wanted.get("term") or "xterm")[: TERM_LENGTH_MAX + 1] if wanted.get("tty") else ""
+    size = (wanted.get("rows") or 24, wanted.get("columns") or 80)
+    tunnel = await services.exec.connect(assignment.node, deadline=deadline_in(CONNECT_S_MAX))
+    try:
+        channel = ExecChannel(tunnel)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(client.keep_checking)
+            start = messages.Start(assignment.replica_id, tuple(wanted["command"]), terminal, *size)
+            nursery.start_soon(_relay_input, client, channel, start)
+            await _relay_output(client, channel, assignment, services.ledger.state.members[assignment.node].trusted)
+            nursery.cancel_scope.cancel()
+    finally:
+        with trio.CancelScope(shield=True):
+            await tunnel.aclose()
+
+
+def _check_level(services: Services, assignment: Assignment) -> None:
+    member = services.ledger.state.members.get(assignment.node)
+    if member is not None and member.feature_level < APPS_LEVEL:
+        raise UpgradeNeeded(
+            f"cannot attach to replica {assignment.replica_id}",
+            why=f"node {member.name} runs an older version",
+            hint="upgrade that node",
+        )
+
+
+async def _relay_input(client: _Client, channel: ExecChannel, start: messages.Start) -> None:
+    # If the other node has closed the tunnel, `_relay_output` still has to read its last messages.
+    with suppress(trio.BrokenResourceError):
+        await channel.send(start)
+        while True:
+            received = await client.receive()
+            if isinstance(received, str):
+                await channel.send(_control_message(_parse(received, CONTROL)))
+                continue
+            if received[:1] != bytes([STDIN]):
+                raise UsageError("a binary message must begin with stream number 0")
+            for at in range(1, len(received), DATA_BYTES_MAX):
+                await channel.send(messages.Data(STDIN, received[at : at + DATA_BYTES_MAX]))
+
+
+def _control_message(document: dict[str, Any]) -> messages.Message:
+    match document:
+        case {"type": "eof"}:
+            return messages.Data(STDIN, b"")
+        case {"type": "ack", "bytes": int(size_bytes)}:
+            return messages.Ack(size_bytes)
+        case {"type": "resize", "rows": int(rows), "columns": int(columns)}:
+            return messages.Resize(rows, columns)
+    raise UsageError("invalid message", why="expected eof, ack with bytes, or resize with rows and columns")
+
+
+async def _relay_output(client: _Client, channel: ExecChannel, assignment: Assignment, is_trusted: bool) -> None:
+    while True:
+        try:
+            message = await channel.receive()
+        except trio.BrokenResourceError as error:
+            raise UnreachableError(f"lost the connection to node {assignment.node}") from error
+        match message:
+            case messages.Data(stream, content) if stream in (messages.STDOUT, messages.STDERR):
+                await client.send_data(stream, content)
+            case messages.Ack(size_bytes):
+                await client.send_text({"type": "ack", "bytes": size_bytes})
+            case messages.Started():
+                started = {"replica": assignment.replica_id, "window": WINDOW_BYTES, "trusted": is_trusted}
+                await client.send_text({"type": "started", **started})
+            case messages.Exit(code, reason):
+                await client.send_text({"type": "exit", "exit_code": code, "reason": escape_controls(reason)})
+                return
+            case messages.Failed(failure):
+                raise rebuilt(failure)
+            case _:
+                raise ProtocolError(f"unexpected message from node {assignment.node} in the exec session")
+
+
+def _parse(text: str, expected: dict[str, Any]) -> dict[str, Any]:
+    content = text.encode()
+    if len(content) > TEXT_BYTES_MAX:
+        raise UsageError(f"the message is longer than {TEXT_BYTES_MAX} bytes")
+    return parse(content, expected)
+
+
+class _Client:
+    """The WebSocket. No data passes after the client's token has been revoked or has expired."""
+
+    def __init__(self, allow: Allow, receive: Receive, send: Send) -> None:
+        self._allow = allow
+        self._receive = receive
+        self._send = send
+
+    async def receive(self) -> str | bytes:
+        message = await self._receive()
+        if message["type"] != "websocket.receive":
+            raise PeerGone("the client disconnected")
+        await self._allow()
+        content: str | bytes = message["text"] if "text" in message else message["bytes"]
+        return content
+
+    async def send_data(self, stream: int, content: bytes) -> None:
+        await self._allow()
+        await self._send({"type": "websocket.send", "bytes": bytes([stream]) + content})
+
+    async def send_text(self, document: dict[str, Any]) -> None:
+        await self._send({"type": "websocket.send", "text": json.dumps(document)})
+
+    async def keep_checking(self) -> None:
+        """End a silent session, too, when its token is no longer valid."""
+        while True:
+            await trio.sleep(CHECK_TOKEN_EVERY_S)
+            await self._allow()

@@ -1,0 +1,71 @@
+"""Following `apps restart` until every replica is replaced, or until it stops making progress."""
+
+from __future__ import annotations
+
+import trio
+
+from daemon.api.services import Services
+from daemon.api.views import observed, replica_document, report_of
+from daemon.base.clock import deadline_in
+from daemon.documents.apps import Replica, RestartLine
+from daemon.web.answers import Emit
+from mesh.errors import MissingError
+from scheduler.manifest.manifest import decode_manifest
+from scheduler.planning.model import EXCLUSIVE_WAIT_S, is_preparing
+from scheduler.planning.rollout import CANNOT_START, wanted
+
+
+class _Progress:
+    """The progress of a restart, as seen from this node."""
+
+    def __init__(self, services: Services, name: str, index: int) -> None:
+        state = services.ledger.state
+        app = state.apps.get(name)
+        if app is None:
+            raise MissingError(f"app {name} was removed during the restart")
+        manifest = decode_manifest(state.releases[name, app.current].manifest)
+        placed = [each for each in state.assignments.values() if each.app == name and each.node not in state.outs]
+        new = [each for each in placed if each.index > index]
+        replicas = [replica_document(services, each) for each in new]
+        reports = [report_of(services, each)[0] for each in new if observed(services, each.node).state == "alive"]
+        self.wanted = wanted(app, manifest)
+        self.healthy = min(sum(replica["health"] == "healthy" for replica in replicas), self.wanted)
+        self.is_done = self.healthy == self.wanted and len(new) == len(placed)
+        self.is_preparing = any(report is not None and is_preparing(report) for report in reports)
+        self.patience_s = manifest.rollout.deadline_s + (EXCLUSIVE_WAIT_S if manifest.exclusive else 0.0)
+        self.causes = [
+            f"{_cause(replica)} ({replica['id']} on {replica['node']})"
+            for replica in replicas
+            if replica["health"] != "healthy"
+        ]
+        hopeless = [replica["detail"].startswith(CANNOT_START) for replica in replicas]
+        self.cannot_start = manifest.fails_fast and bool(hopeless) and all(hopeless)
+
+
+def _cause(replica: Replica) -> str:
+    return replica["detail"].removeprefix(CANNOT_START).partition("; restarting in ")[0] or replica["health"]
+
+
+async def follow_restart(services: Services, name: str, index: int, emit: Emit[RestartLine]) -> None:
+    """Report on the restart committed at `index`. As in a rollout, each healthy replica renews the deadline."""
+    best, deadline = -1, 0.0
+    while True:
+        seen = services.pulse.count
+        now = _Progress(services, name, index)
+        if now.is_done:
+            text = f"restarted {now.wanted} replica{'s' * (now.wanted != 1)}" if now.wanted else "nothing to restart"
+            await emit({"app": name, "text": f"{name}: {text}", "outcome": "restarted"})
+            return
+        count = f"{now.healthy} of {now.wanted} replicas restarted"
+        if now.healthy > best or now.is_preparing:
+            deadline = deadline_in(now.patience_s)
+        if now.healthy > best:
+            best = now.healthy
+            await emit({"app": name, "text": f"{name}: {count}", "outcome": None})
+        if now.cannot_start or trio.current_time() >= deadline:
+            cause = now.causes[0] if now.causes else "no new replica could be placed"
+            text = f"{name}: the restart stalled with {count}: {cause}"
+            await emit({"app": name, "text": text, "outcome": "stalled"})
+            return
+        with trio.move_on_at(deadline):
+            await services.pulse.wait_after(seen)

@@ -1,0 +1,51 @@
+"""The part of `apps why` that explains load balancing: each replica's score, and the next move."""
+
+from __future__ import annotations
+
+import trio
+
+from daemon.api.services import Services
+from daemon.documents.ingress import ReplicaScore
+from scheduler.ingress.factors import factors_of
+from scheduler.planning.cluster_view import look
+from scheduler.planning.rebalancing import pending_move
+
+
+def replica_scores(services: Services, app: str) -> list[ReplicaScore]:
+    """Return the scores of the replicas that this node would send an app's requests to."""
+    route = services.ingress.routes.apps.get(app)
+    if route is None:
+        return []
+    members, views, now = services.ledger.state.members, services.views.view(), trio.current_time()
+    scores: list[ReplicaScore] = []
+    for target in (*route.ready, *route.suspected):
+        score = services.ingress.balancer.score(now, target)
+        factors = factors_of(target, services.identity.node_id, members, views)
+        member = members.get(target.node)
+        scores.append(
+            {
+                "id": target.replica_id,
+                "node": member.name if member else target.node,
+                "zone": member.zone if member else "",
+                "score": round(score.cost, 2),
+                "in_flight": score.in_flight,
+                "latency_ms": round(score.latency_s * 1000, 1),
+                "zone_factor": factors.zone,
+                "pressure_factor": factors.pressure,
+                "cpu_percent": factors.cpu_percent or None,
+                "memory_percent": factors.memory_percent or None,
+                "failures": score.failures,
+                "avoided": score.aside_s > 0 or target in route.suspected,
+            }
+        )
+    return scores
+
+
+def spread_lines(services: Services, app: str) -> list[str]:
+    """Describe the move that would spread an app's replicas, if there is one."""
+    state = services.ledger.state
+    if app not in state.apps:
+        return []
+    view = look(trio.current_time(), state, services.views.view())
+    move = pending_move(view, state.apps[app], services.config.limits.rebalance_after_s)
+    return [f"spread: {move}"] if move else []

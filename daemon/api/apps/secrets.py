@@ -1,0 +1,224 @@
+"""App secrets: the value comes in, is sealed under the mesh's data key, and never goes out again."""
+
+from __future__ import annotations
+
+import re
+
+from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
+from consensus.ledger.records import SecretRecord
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secrets, SecretsDiscarded
+from daemon.secrets.app_secrets import AppSecrets, Variables
+from daemon.secrets.keys import DATA, seal_secret
+from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.web.string_maps import strings_of
+from mesh.errors import MissingError, UpgradeNeeded, UsageError
+from scheduler.manifest.app_secrets import PENDING_LEVEL
+from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest, decode_manifest
+from scheduler.service import parse_manifest
+
+SET = schema(("value",), value="string")
+SET_FOR_APP = schema(("values",), values="object", manifest="string", pending="boolean", dry_run="boolean")
+NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
+VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
+APP = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+RESERVED = re.compile(r"PORT|SECRETS_DIR|FREECLOUD_.*|PATH|HOME|TMPDIR|VIRTUAL_ENV")
+"""Set by the node. A developer's own PATH or HOME would keep the replica from starting."""
+
+LOCAL_URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$)")
+
+
+async def list_secrets(call: Call) -> Secrets:
+    state = call.services.ledger.state
+    users: dict[str, list[str]] = {}
+    for app in state.apps.values():
+        release = state.releases[app.name, app.current]
+        for name in decode_manifest(release.manifest).secrets:
+            users.setdefault(name, []).append(app.name)
+    store = app_secrets_of(call.services)
+    pending = {app: set(store.pending(app)) for app in store.apps()}
+    return {
+        "secrets": [
+            {"name": secret.name, "updated_at": when(secret.updated_ms), "apps": users.get(secret.name, [])}
+            for secret in sorted(state.secrets.values(), key=lambda secret: secret.name)
+            if NAME.fullmatch(secret.name)  # others are the mesh's own
+        ],
+        "app_secrets": [
+            {"app": app, "name": name, "updated_at": when(variable.updated_ms), "pending": name in pending[app]}
+            for app in pending
+            for name, variable in sorted(store.read(app).items())
+        ],
+    }
+
+
+async def set_secret(call: Call) -> SecretChanged:
+    name = call.path("name")
+    if not NAME.fullmatch(name):
+        raise UsageError(
+            f"invalid secret name {name!r}",
+            why="a name has 1 to 63 letters, digits or underscores and does not start with a digit",
+        )
+    value = (await json_of(call, SET))["value"].encode()
+    generation, key = call.services.keys.newest(call.services.ledger.state.keys, DATA)
+    record = SecretRecord(name, generation, seal_secret(key, name, value), wall_ms())
+    await call.services.ledger.propose(PutSecret(record), deadline=change_deadline(call.services))
+    return {"name": name}
+
+
+async def remove_secret(call: Call) -> SecretChanged:
+    name = call.path("name")
+    if not NAME.fullmatch(name):
+        raise MissingError(f"secret {name!r} not found", hint="see `freecloud secrets list`")
+    try:
+        await call.services.ledger.propose(RemoveSecret(name), deadline=change_deadline(call.services))
+    except MissingError as error:
+        store = app_secrets_of(call.services)
+        owner = next((app for app in store.apps() if name in store.read(app)), "")
+        hint = f"add `--app {owner}` to remove that app's own secret" if owner else "see `freecloud secrets list`"
+        raise MissingError(error.what, hint=hint) from error
+    return {"name": name}
+
+
+async def set_app_secrets(call: Call) -> AppSecretsChanged:
+    """Store secrets of one app.
+
+    With the manifest that is about to be deployed, they are pending, and those that it cannot use are skipped.
+    """
+    app, request = _app_of(call), await json_of(call, SET_FOR_APP)
+    values, state = strings_of(request, "values"), call.services.ledger.state
+    if not all(VARIABLE.fullmatch(name) for name in values):
+        why = "a name has 1 to 128 letters, digits or underscores and does not start with a digit"
+        raise UsageError("invalid secret name", why=why)
+    manifest, is_deploy = None, request.get("manifest") is not None
+    if is_deploy:
+        manifest = parse_manifest(request["manifest"])
+    elif app in state.apps:
+        manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
+    if values:
+        _check_supported(call, app, manifest, pending=bool(request.get("pending")))
+    unusable = {name: why for name, value in values.items() if (why := _why_unusable(name, value, manifest))}
+    if unusable and not is_deploy:
+        name = min(unusable)
+        raise UsageError(f"cannot set {name} for {app}", why=unusable[name])
+    values = {name: value for name, value in values.items() if name not in unusable}
+    store, deadline = app_secrets_of(call.services), change_deadline(call.services)
+    is_pending = (is_deploy or request.get("pending")) and _level(call) >= PENDING_LEVEL
+    if request.get("dry_run"):
+        if values:
+            await call.services.ledger.read_barrier(deadline=deadline)
+        variables = store.preview(app, values)
+    else:
+        await (store.stage if is_pending else store.update)(app, values, deadline=deadline)
+        variables = store.read(app)
+    warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
+    warnings += _conflicts(app, variables, manifest)
+    if values and is_deploy and not is_pending and app in state.apps:
+        warnings.append(
+            "until every trusted node is upgraded, the old release gets these values too, even if the deploy fails"
+        )
+    return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
+
+
+def _conflicts(app: str, variables: Variables, manifest: Manifest | None) -> list[str]:
+    """Describe the variables that both the app's own secrets and its manifest set."""
+    if manifest is None:
+        return [f"app {app} is not deployed yet"]
+    found = [f"the secret {name} overrides `env` in the manifest" for name, _ in manifest.env if name in variables]
+    for name, variable in sorted(variables.items()):
+        if why := _why_unusable(name, variable.value, manifest):
+            found.append(f"the app's own secret {name} is not used, because {why}")
+    return found
+
+
+def _level(call: Call) -> int:
+    mesh = call.services.ledger.state.mesh
+    return 0 if mesh is None else mesh.feature_level
+
+
+def _check_supported(call: Call, app: str, manifest: Manifest | None, *, pending: bool) -> None:
+    feature, needed = ("pending secrets", PENDING_LEVEL) if pending else ("secrets of a single app", APPS_LEVEL)
+    if _level(call) < needed:
+        raise UpgradeNeeded(
+            f"{feature} need a newer version on every trusted node",
+            why=f"the mesh is at feature level {_level(call)}, and this needs {needed}",
+            hint="upgrade the remaining nodes",
+        )
+    if manifest is not None and manifest.name != app:
+        raise UsageError(f"the manifest describes app {manifest.name}, not {app}")
+    if manifest is not None and manifest.untrusted:
+        raise UsageError("an app that can run on untrusted nodes cannot use secrets", hint="remove `untrusted: true`")
+
+
+def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
+    if RESERVED.fullmatch(name):
+        return "freecloud sets it"
+    if manifest is not None and name in manifest.secrets:
+        return "the manifest lists the mesh-wide secret of that name"
+    if name == "DATABASE_URL" and manifest is not None and manifest.database_app:
+        return "`database` in the manifest sets it"
+    if name in BUCKET_VARIABLES and manifest is not None and manifest.bucket:
+        return "`bucket` in the manifest sets it"
+    if name == "DATABASE_URL" and LOCAL_URL.match(value):
+        return "it points to localhost, which an app cannot reach"
+    return ""
+
+
+async def remove_app_secret(call: Call) -> SecretChanged:
+    name = call.path("secret")
+    await app_secrets_of(call.services).remove(_app_of(call), name, deadline=change_deadline(call.services))
+    return {"name": name}
+
+
+async def discard_pending_secrets(call: Call) -> SecretsDiscarded:
+    app, name = _app_of(call), call.request.query_params.get("secret")
+    names = await app_secrets_of(call.services).discard(app, name, deadline=change_deadline(call.services))
+    return {"app": app, "discarded": names}
+
+
+def _app_of(call: Call) -> str:
+    app = call.path("name")
+    if not APP.fullmatch(app):
+        raise UsageError(f"invalid app name {app!r}", hint="see `freecloud apps list`")
+    return app
+
+
+def app_secrets_of(services: Services) -> AppSecrets:
+    return AppSecrets(services.ledger, SealedSecrets(services.ledger, services.keys))
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/secrets", "read", "List secrets and the apps that use them", list_secrets, Secrets),
+    Operation("PUT", "/v1/secrets/{name}", "deploy", "Set a secret", set_secret, SecretChanged, SET, adds=True),
+    Operation("DELETE", "/v1/secrets/{name}", "deploy", "Remove a secret", remove_secret, SecretChanged),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/secrets",
+        "deploy",
+        "Set secrets of one app",
+        set_app_secrets,
+        AppSecretsChanged,
+        SET_FOR_APP,
+        adds=True,
+    ),
+    Operation(
+        "DELETE",
+        "/v1/apps/{name}/secrets/{secret}",
+        "deploy",
+        "Remove a secret of one app",
+        remove_app_secret,
+        SecretChanged,
+    ),
+    Operation(
+        "DELETE",
+        "/v1/apps/{name}/pending-secrets",
+        "deploy",
+        "Discard the pending values of an app's secrets, or of one",
+        discard_pending_secrets,
+        SecretsDiscarded,
+        query=schema(secret="string"),
+    ),
+)

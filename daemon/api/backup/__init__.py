@@ -1,0 +1,1 @@
+"""The routes for backups, restores and the backup schedule."""

@@ -1,0 +1,140 @@
+"""The routes that read the cluster state for a backup, and write it back. Their code is imported on first use.
+
+They carry secrets in plaintext, so the node serves them only on its unix socket.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import aclosing
+
+from consensus.ledger.ledger_state import LedgerState
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import deadline_in
+from daemon.documents.apps import Bundle
+from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
+from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
+from daemon.web.auth import OWNER
+from mesh.errors import RefusedError
+
+MARKER = "backup:restore"
+"""The hidden secret that holds the archive's id and its finished sections while a restore is unfinished."""
+
+FETCH_S = 600.0
+
+RECORD = schema(("kind", "fields"), kind="string", fields="string")
+BEGIN = schema(("archive_id",), archive_id="string", finished="string")
+
+
+def restore_warnings(state: LedgerState) -> list[str]:
+    if MARKER not in state.secrets:
+        return []
+    return ["a restore has not finished; if it was interrupted, run `freecloud backup restore` with the same backup"]
+
+
+async def read_state(call: Call) -> Lines[BackupRecord]:
+    _require_local(call)
+    from daemon.backup.saving import read_section
+
+    records = await read_section(call.services, call.query("section"))
+
+    async def produce(emit: Emit[BackupRecord]) -> None:
+        for kind, fields in records:
+            await emit({"kind": kind, "fields": json.dumps(fields)})
+
+    return Lines(produce)
+
+
+async def read_bundle(call: Call) -> Content:
+    _require_local(call)
+
+    async def read(give: Give) -> None:
+        pieces = call.services.bundle_exchange.read(call.path("bundle"), deadline=deadline_in(FETCH_S))
+        async with aclosing(pieces):
+            async for piece in pieces:
+                await give(piece)
+
+    return Content(200, {"Cache-Control": "no-store"}, CONTENT, read)
+
+
+async def restore_record(call: Call) -> RecordRestored:
+    _require_local(call)
+    from daemon.backup.restoring import restore
+
+    record = await json_of(call, RECORD)
+    return {"warnings": await restore(call.services, record["kind"], record["fields"])}
+
+
+async def show_target(call: Call) -> RestoreTarget:
+    _require_local(call)
+    from daemon.backup import target
+
+    return await target.describe(call.services)
+
+
+async def begin_restore(call: Call) -> RestoreTarget:
+    _require_local(call)
+    from daemon.backup import target
+
+    wanted = await json_of(call, BEGIN)
+    return await target.begin(call.services, wanted["archive_id"], wanted.get("finished") or "")
+
+
+async def finish_restore(call: Call) -> RestoreTarget:
+    _require_local(call)
+    from daemon.backup import target
+
+    return await target.finish(call.services)
+
+
+def _require_local(call: Call) -> None:
+    if call.principal is not OWNER:
+        why = "backups hold secrets, so the node serves them only to commands on its own machine"
+        raise RefusedError("an API token cannot make or restore a backup", why=why, code="backup.local-only")
+
+
+STATE, RESTORE = "/v1/backup/state", "/v1/backup/restore"
+
+OPERATIONS = (
+    Operation(
+        "GET",
+        STATE,
+        "admin",
+        "Read the `settings` or `apps` section of a backup over the local socket",
+        read_state,
+        BackupRecord,
+        media_type=LINES,
+        query=schema(section="string"),
+    ),
+    Operation(
+        "POST",
+        STATE,
+        "admin",
+        "Restore an item over the local socket",
+        restore_record,
+        RecordRestored,
+        RECORD,
+        adds=True,
+    ),
+    Operation(
+        "GET",
+        "/v1/backup/bundles/{bundle}",
+        "admin",
+        "Download a release's source over the local socket",
+        read_bundle,
+        Bundle,
+        media_type=CONTENT,
+    ),
+    Operation("GET", RESTORE, "admin", "Check a restore's target over the local socket", show_target, RestoreTarget),
+    Operation(
+        "PUT",
+        RESTORE,
+        "admin",
+        "Record a restore's progress over the local socket",
+        begin_restore,
+        RestoreTarget,
+        BEGIN,
+    ),
+    Operation("DELETE", RESTORE, "admin", "Finish a restore over the local socket", finish_restore, RestoreTarget),
+)

@@ -1,0 +1,1 @@
+"""The routes for status, members, links, recovery and shutdown."""

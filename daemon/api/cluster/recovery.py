@@ -1,0 +1,209 @@
+"""Going on without a lost majority: who survives and how far each log reaches; then, when told so, the next epoch.
+
+Nothing here happens by itself. Looking changes nothing; acting asks for the mesh's id and for the very epoch
+that was shown, so that two people who act at once open one epoch, not two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import trio
+
+from consensus.groups.directory import SLOT_BITS, SLOTS
+from consensus.groups.recovery import Remains
+from consensus.ledger.recovery import Survivor
+from consensus.replica.epochs import epoch_number, term_in_epoch
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.base.clock import deadline_in
+from daemon.documents.recovery import Recovered, RecoveryPlan
+from daemon.documents.recovery import Survivor as SurvivorDocument
+from mesh.errors import RefusedError
+from mesh.names import NodeId
+
+RECOVER = schema(("mesh_id", "epoch"), mesh_id="string", epoch="integer", groups="integer[]")
+
+LOOK_S = 5.0
+"""Each survivor has three seconds to answer."""
+
+RECOVER_S = 30.0
+"""To open the epoch on the best survivor and to have this node hear of it."""
+
+
+async def look(call: Call) -> RecoveryPlan:
+    services = call.services
+    survivors, lost = await _look_around(services)
+    plan = plan_document(services, survivors)
+    plan["groups"] = sorted(map(_slot_of, lost))
+    if lost and not plan["leaderless"]:
+        what = f"index {_groups(lost)} {'has' if len(lost) == 1 else 'have'} no quorum"
+        then = (
+            "each group would continue from its best reachable copy, and changes held only by unreachable nodes "
+            "would be lost"
+        )
+        plan["leaderless"], plan["text"] = (
+            True,
+            f"{_absent(services, survivors)}. The mesh has a leader, but {what}: {then}",
+        )
+    elif lost:
+        plan["text"] += f". Index {_groups(lost)} would also be recovered, each from its best reachable copy"
+    if lacking := _lacking(services, survivors, lost):
+        plan["text"] += (
+            f". COMMITTED DATA WOULD BE LOST: {lacking}. If you can start an unreachable node, do that instead"
+        )
+    return plan
+
+
+def _lacking(services: Services, survivors: tuple[Survivor, ...], lost: dict[int, list[Remains]]) -> str:
+    """Which files even the best survivors have yet to fetch, and what it means to go on without; "" for none."""
+    found = []
+    if not survivors[0].is_complete and all(survivor.leader is None for survivor in survivors):
+        found.append(
+            f"{_name(services, survivors[0].node_id)} has not fetched the SQL database or the object index. It "
+            "continues with an old or empty one, so later transactions or some objects are missing. A node that "
+            "returns does not restore them (the lost rows stay in its lost+found), so restore a backup"
+        )
+    if groups := [number for number, remains in lost.items() if not remains[0].is_complete]:
+        found.append(f"the best copy of {_groups(groups)} has no object index, so its objects are missing")
+    return "; ".join(found)
+
+
+async def _look_around(services: Services) -> tuple[tuple[Survivor, ...], dict[int, list[Remains]]]:
+    """The survivors of the ledger, and those of the other groups that are lost; each takes seconds."""
+    survivors: list[Survivor] = []
+
+    async def ask() -> None:
+        survivors.extend(await services.ledger.survivors(deadline=deadline_in(LOOK_S)))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        lost = await services.group_recovery.lost(deadline=deadline_in(LOOK_S))
+    return tuple(survivors), lost
+
+
+def _slot_of(number: int) -> int:
+    return number % (1 << SLOT_BITS)
+
+
+def _groups(numbers: Collection[int]) -> str:
+    slots = ", ".join(str(slot) for slot in sorted(map(_slot_of, numbers)))
+    return f"group {slots}" if len(numbers) == 1 else f"groups {slots}"
+
+
+def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> RecoveryPlan:
+    """What recovering would do; `survivors` is never empty, this node is one."""
+    mesh = services.ledger.state.mesh
+    best, *_ = survivors
+    hearing = next((survivor for survivor in survivors if survivor.leader is not None), None)
+    next_epoch = epoch_number(best.epoch) + 1
+    if hearing is not None:
+        text = (
+            f"{_name(services, hearing.node_id)} is in contact with the leader {_name(services, hearing.leader)}: "
+            "there is nothing to recover"
+        )
+    else:
+        text = (
+            f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} has "
+            f"the most recent Raft log and would start epoch {next_epoch} from it. A node that returns later resyncs "
+            "from the mesh, and changes that only it holds are moved to its lost+found"
+        )
+    return {
+        "mesh_id": mesh.mesh_id if mesh else None,
+        "epoch": epoch_number(best.epoch),
+        "next_epoch": next_epoch,
+        "leaderless": hearing is None,
+        "groups": [],
+        "survivors": [_row(services, survivor, best) for survivor in survivors],
+        "text": text,
+    }
+
+
+def _row(services: Services, survivor: Survivor, best: Survivor) -> SurvivorDocument:
+    notes = []
+    if survivor.node_id == best.node_id:
+        notes.append("most recent log")
+    if not survivor.is_complete:
+        notes.append("has not fetched all data")
+    if survivor.node_id == services.identity.node_id:
+        notes.append("this node")
+    if survivor.leader is not None:
+        notes.append(f"in contact with {_name(services, survivor.leader)}")
+    return {
+        "name": _name(services, survivor.node_id),
+        "id": survivor.node_id,
+        "epoch": epoch_number(survivor.epoch),
+        "term": term_in_epoch(survivor.term),
+        "index": survivor.index,
+        "text": ", ".join(notes),
+    }
+
+
+def _absent(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Who does not answer; what only they hold is lost, and that is what the question is about."""
+    answering = {survivor.node_id for survivor in survivors}
+    members = services.ledger.state.active_members().values()
+    absent = sorted(member.name for member in members if member.trusted and member.node_id not in answering)
+    return (
+        f"not responding: {', '.join(absent)}" if absent else "all nodes respond, but none is in contact with a leader"
+    )
+
+
+def _forgetful(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Who answers with another log than the mesh knows: what it had acknowledged is as lost as that of the absent."""
+    names = []
+    for survivor in survivors:
+        member = services.ledger.state.members.get(survivor.node_id)
+        hello = services.peers.hello_of(survivor.node_id)
+        store_id = hello.store_id if hello else None
+        if survivor.node_id == services.identity.node_id:
+            store_id = services.ledger.statistics().log.store_id
+        if member is not None and store_id not in (None, member.boot.store_id):
+            names.append(member.name)
+    return "".join(
+        f"{name} has lost its Raft state: changes that only it held are in none of these logs. "
+        for name in sorted(names)
+    )
+
+
+async def recover(call: Call) -> Recovered:
+    services = call.services
+    wanted = await json_of(call, RECOVER)
+    mesh = services.ledger.state.mesh
+    if mesh is None or wanted["mesh_id"] != mesh.mesh_id:
+        raise RefusedError(
+            "the given id is not this mesh's id", hint="see `freecloud status --json`", code="recover.mesh"
+        )
+    deadline = deadline_in(RECOVER_S)
+    survivors, lost = await _look_around(services)
+    named = SLOTS if wanted.get("groups") is None else wanted["groups"]  # a client from before groups means them all
+    shown = named if wanted["epoch"] == epoch_number(survivors[0].epoch) + 1 else ()
+    lost = {number: remains for number, remains in lost.items() if _slot_of(number) in shown}
+    leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
+    lacking = _lacking(services, survivors, lost)
+    loss = f". COMMITTED DATA WAS LOST: {lacking}" if lacking else ""
+    stays = survivors[0].node_id if leader is None else None
+    for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
+        await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
+    if lost and leader is not None:
+        await services.group_recovery.see_through(lost, deadline=deadline)
+        text = f"recovered index {_groups(lost)}; the cluster state is unchanged{loss}"
+        return {"epoch": epoch_number(mesh.epoch), "leader": _name(services, leader), "text": text}
+    best = await services.ledger.recover(wanted["epoch"], deadline=deadline)
+    await services.group_recovery.see_through(lost, deadline=deadline)
+    opened = services.ledger.state.mesh
+    epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
+    text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{loss}"
+    return {"epoch": epoch, "leader": _name(services, best), "text": text}
+
+
+def _name(services: Services, node_id: NodeId | None) -> str:
+    member = services.ledger.state.members.get(node_id) if node_id is not None else None
+    return member.name if member is not None else str(node_id)[:8]
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/recover", "admin", "Preview a recovery from a lost quorum", look, RecoveryPlan),
+    Operation("POST", "/v1/recover", "admin", "Recover from a lost quorum", recover, Recovered, RECOVER),
+)

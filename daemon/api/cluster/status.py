@@ -1,0 +1,272 @@
+"""`GET /v1/status`: the mesh as this node sees it, and how old that is."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from math import inf
+
+import trio
+
+from consensus.ledger.records import Member, MemberStatus, ReleaseState
+from consensus.raft.quorum import is_quorum
+from consensus.replica.epochs import epoch_number
+from daemon.api.backup.backup import restore_warnings
+from daemon.api.cluster.upgrade import reported_level, upgrade_document
+from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
+from daemon.api.views import app_summary, living_in, observed, state_of
+from daemon.cluster.discovery.address_book import has_moved
+from daemon.documents.apps import AppSummary
+from daemon.documents.nodes import NodeState
+from daemon.documents.status import DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
+from daemon.edge.hosted.notices import hosted_warnings
+from daemon.edge.sleep.documents import sleep_warnings
+from daemon.startup.storage_wiring import LIED
+from daemon.version import FEATURE_LEVEL, VERSION
+from mesh.names import NodeId
+from query.store.entries import PART as SQL_PART
+
+REACH = "`freecloud nodes reach NAME HOST:PORT`"
+RECOVER = "only if they are permanently lost, run `freecloud recover`"
+
+
+async def get_status(call: Call) -> Status:
+    return status_document(call.services)
+
+
+def status_document(services: Services) -> Status:
+    """Answered from memory alone, with or without a quorum."""
+    state = services.ledger.state
+    members = state.active_members()
+    me = members.get(services.identity.node_id)
+    apps = [app_summary(services, name) for name in sorted(state.apps)]
+    status: Status = {
+        "node": {
+            "id": services.identity.node_id,
+            "name": me.name if me is not None else services.config.name,
+            "zone": me.zone if me is not None else services.config.zone,
+            "version": VERSION,
+            "feature_level": FEATURE_LEVEL,
+            "uptime_s": round(trio.current_time() - services.started_at, 1),
+            "addresses": services.addresses,
+            "sandbox": services.sandbox,
+            "sandbox_problems": _sandbox_problems(services),
+            "timing": services.config.network.timing,
+            "trusted": True,
+            "memory_used_bytes": services.headroom.memory_bytes(),
+            "disk_used_percent": round(services.headroom.disk_use().used_percent, 1),
+            "ledger_bytes": services.headroom.disk_use().ledger_bytes,
+        },
+        "mesh": {
+            "id": state.mesh.mesh_id if state.mesh else None,
+            "epoch": epoch_number(state.mesh.epoch) if state.mesh else None,
+            "feature_level": state.mesh.feature_level if state.mesh else None,
+        },
+        "quorum": quorum_document(services),
+        "nodes": _node_counts(Counter(state_of(services, member) for member in members.values())),
+        "sees": _sees(services, members.values()),
+        "upgrade": upgrade_document(state),
+        "apps": {
+            "total": len(apps),
+            "replicas": sum(app["replicas"] for app in apps),
+            "healthy": sum(app["healthy"] for app in apps),
+            "asleep": sum(app["asleep"] for app in apps),
+        },
+        "database": _database(services),
+        "links": len(services.peers.linked()),
+        "refused": services.refusals.counts(),
+        "limits_hit": services.refusals.limits_hit(),
+        "limits_reached": services.refusals.limits_reached(),
+        "warnings": _warnings(services, apps),
+        "alerts": [],
+        "alerted_warnings": [],
+    }
+    if services.alerts.monitor is not None:
+        from daemon.monitoring.alerts.documents import add_alerts
+
+        add_alerts(services, status)
+    return status
+
+
+def _node_counts(states: Counter[NodeState]) -> NodeCounts:
+    return {
+        "total": states.total(),
+        "alive": states["alive"],
+        "draining": states["draining"],
+        "suspect": states["suspect"],
+        "down": states["down"],
+        "left": states["left"],
+        "away": states["away"],
+        "unknown": states["unknown"],
+    }
+
+
+def _sandbox_problems(services: Services) -> list[SandboxProblem]:
+    return [{"part": each.part, "reason": each.reason, "cure": each.cure} for each in services.sandbox_report.problems]
+
+
+def _database(services: Services) -> DatabaseUse:
+    seen = services.database.statistics()
+    return {"running": seen.pid != 0, "connections": seen.connections, "failures": seen.failures}
+
+
+def _sees(services: Services, members: Iterable[Member]) -> list[SeenNode]:
+    """The other members: how each is thought to be, and how long ago anything of its own arrived here."""
+    rows: list[SeenNode] = []
+    for member in sorted(members, key=lambda member: member.name):
+        if member.node_id != services.identity.node_id:
+            seen = observed(services, member.node_id)
+            rows.append(
+                {
+                    "name": member.name,
+                    "state": state_of(services, member),
+                    "version": seen.record.program_version if seen.record else None,
+                    "feature_level": reported_level(services.ledger.state, member),
+                    "asleep": services.sleep.is_resting(member.node_id),
+                    "direct": seen.direct,
+                    "heard_s": seen.heard_s,
+                }
+            )
+    return rows
+
+
+def quorum_document(services: Services) -> Quorum:
+    ledger = services.ledger
+    quorum = ledger.quorum()
+    members = ledger.state.members
+    proposed = ledger.proposals.statistics()
+
+    def name(node_id: NodeId) -> str:
+        return members[node_id].name if node_id in members else node_id
+
+    return {
+        "has_quorum": quorum.has_leader,
+        "leader": None if ledger.leader is None else name(ledger.leader),
+        "voters": sorted(map(name, quorum.voters)),
+        "reached": sorted(map(name, quorum.reached)),
+        "needed": quorum.needed,
+        "by_hearsay": quorum.by_hearsay,
+        "leader_known_indirectly": quorum.by_hearsay,
+        "term": ledger.term,
+        "index": ledger.state.applied,
+        "proposals": proposed.proposals,
+        "retries": proposed.retries,
+        "age_s": None if ledger.age() == inf else round(ledger.age(), 3),
+    }
+
+
+def _trouble(app: AppSummary) -> Iterator[str]:
+    """What is wrong with an app that nobody is just changing."""
+    see = f"see `freecloud apps why {app['name']}`"
+    if app["state"] == ReleaseState.FAILED.value:
+        yield f"release {app['release']} failed; {see}"
+    elif app["state"] == ReleaseState.STABLE.value and app["healthy"] + app["asleep"] < app["replicas"]:
+        yield f"{app['healthy']} of {app['replicas']} replicas healthy; {see}"
+
+
+def _of_groups(services: Services) -> Iterator[str]:
+    """What is wrong with the groups beside the ledger, and not with that as well."""
+    hosted = sorted(services.groups.hosted.items())
+    living = list(living_in(services)) if hosted else []
+    lost = [str(slot) for slot, each in hosted if not is_quorum(each.group.configuration, living)]
+    if lost and services.ledger.leader is not None:
+        yield (
+            f"no quorum in index group {', '.join(lost)}: its buckets are read-only and may be out of date; see "
+            "`freecloud storage status` (if the missing nodes are permanently lost, run `freecloud recover`)"
+        )
+    for slot, each in hosted:
+        if not each.state.is_complete:
+            why = each.copies.why or "the transfer is in progress"
+            yield f"this node is fetching the object index of group {slot} from another node: {why}"
+
+
+def no_quorum_warning(reached: int, voters: int, needed: int, *, is_moved: bool = False) -> str:
+    """Explain why there is no leader. Enough voters can be reachable while one of them is not allowed to vote."""
+    effect = "writes are unavailable, but running apps keep running"
+    if reached >= needed:
+        return f"no quorum: enough voters are reachable, but they have not elected a leader; {effect}"
+    advice = f"start the other nodes, or if one has a new address, run {REACH}; {RECOVER}"
+    if is_moved:
+        advice = f"this node's address has changed; if the others' have too, run {REACH} with a new address"
+    return f"no quorum: this node reaches {reached} of {voters} voters and needs {needed}; {effect} ({advice})"
+
+
+def _node_warnings(services: Services) -> list[str]:
+    found = []
+    for member in services.ledger.state.active_members().values():
+        seen = observed(services, member.node_id)
+        if member.status is MemberStatus.DRAINING:
+            is_stopped = seen.state == "left"
+            found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
+        if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
+            found.append(
+                f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
+                "`freecloud nodes remove`"
+            )
+        if seen.state == "down":
+            found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
+        elif not seen.direct:
+            found.append(
+                f"this node has no direct connection to {member.name}, but other nodes do; see `freecloud nodes why "
+                f"{member.name}`"
+            )
+    return found
+
+
+def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
+    state = services.ledger.state
+    found = []
+    if state.mesh is None:
+        found.append("this node has no data yet: it is fetching the cluster state from the other nodes")
+    if notice := services.not_named():
+        found.append(notice)
+    trusted = [member for member in state.active_members().values() if member.trusted]
+    if len(trusted) == 1:
+        found.append("only one node: its data is lost if it fails; add a second with `freecloud invite`")
+    elif len(trusted) == 2:
+        found.append(
+            "only two nodes: data survives the loss of one, but writes need both; add a third to tolerate a failure"
+        )
+    quorum = services.ledger.quorum()
+    if not quorum.has_leader:
+        own_address = services.config.advertise or services.addresses["mesh"]
+        moved = has_moved(state.members.get(services.identity.node_id), own_address)
+        found.append(no_quorum_warning(len(quorum.reached), len(quorum.voters), quorum.needed, is_moved=moved))
+        if quorum.reached == (services.identity.node_id,) and len(quorum.voters) > 1:
+            found.append("this node cannot reach any other voter")
+    elif quorum.by_hearsay:
+        found.append("this node has no direct connection to the leader and reaches it through other nodes")
+    found.extend(services.tasks.warnings())
+    found.extend(_node_warnings(services))
+    found.extend(hosted_warnings(state, services.ledger.quorum().voters))
+    found.extend(sleep_warnings(state, services.sleep))
+    found.extend(services.keeper.warnings(services))
+    found.extend(restore_warnings(state))
+    found.extend(services.backups.warnings())
+    found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
+    for app in apps:
+        found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
+    if trouble := services.database.statistics().trouble:
+        found.append(f"the SQL database is unavailable on this node: its process exited ({trouble})")
+    found.extend(services.shards.warnings(services))
+    found.extend(services.headroom.warnings())
+    if why := services.ledger.lacking():
+        what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"
+        found.append(
+            f"this node is fetching {what} from another node and does not take part in the mesh until then: {why}"
+        )
+    found.extend(_of_groups(services))
+    found.extend(services.files.warnings())
+    if lost := services.census.lost:
+        found.append(f"objects unreadable at the last check: {lost}; see `freecloud storage check`")
+    if services.ledger.statistics().read_only:
+        found.append("this node's disk is full: it rejects writes until you free some space")
+    found.extend(services.sandbox_report.warnings())
+    found.extend(services.api_tls.warnings())
+    return found
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/status", "read", "Show the mesh's status as seen from this node", get_status, Status),
+)

@@ -1,0 +1,104 @@
+"""The votes of a node that is stopped with `freecloud down`: which ones move first, and what the stop leaves behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+import trio
+
+from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
+from consensus.groups.placement import wished_voters
+from consensus.ledger.records import MemberStatus
+from consensus.ledger.voters import STOPS_LEVEL, VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
+from consensus.raft.quorum import is_quorum
+from daemon.api.services import Services
+from daemon.api.views import living_in
+from daemon.base.clock import deadline_in
+from mesh.errors import DeadlineError
+from mesh.names import NodeId
+
+
+def keeps_votes(services: Services) -> bool:
+    """Check whether all members know that a stopped node may keep its vote. An older leader would take it away."""
+    mesh = services.ledger.state.mesh
+    return mesh is not None and mesh.feature_level >= STOPS_LEVEL
+
+
+async def until_votes_moved(services: Services, deadline: float) -> None:
+    """Wait until the other nodes lead, and hold those of this node's votes that they can take over."""
+    ledger, groups = services.ledger, services.groups
+    mine = ledger.state.members.get(services.identity.node_id)
+    if mine is None or mine.status is not MemberStatus.DRAINING:
+        return
+    with trio.move_on_at(deadline):
+        while ledger.leader is not None and _gives_up_vote(services):
+            await services.pulse.wait_after(services.pulse.count)
+    if ledger.leader is None or living_in(services) <= {mine.node_id}:
+        return
+    await groups.until_others_lead(deadline=deadline)
+    while trio.current_time() < deadline and (moving := _moving_groups(services)):
+        for hosted in moving:
+            hosted.rouse()
+        with suppress(DeadlineError):
+            await groups.wait_news(min(deadline, deadline_in(ROUSE_EVERY_S)))
+
+
+def _gives_up_vote(services: Services) -> bool:
+    """Check whether the leader is about to remove this node from the voters of the cluster state."""
+    me, members = services.identity.node_id, services.ledger.state.active_members()
+    voters, living = services.ledger.quorum().voters, living_in(services)
+    if me not in voters or me not in members:
+        return False
+    able = [node for node, member in members.items() if is_eligible(member) and (node in voters or node in living)]
+    if may_keep_vote(members[me]):
+        return len(able) >= VOTERS_KEPT
+    return _ends_quorum(services) and not living.isdisjoint(able)
+
+
+def _moving_groups(services: Services) -> list[HostedGroup]:
+    """List the index groups that still need this node for a quorum, but are about to go on without it."""
+    me, state = services.identity.node_id, services.ledger.state
+    leaning = [services.groups.hosted[slot] for slot in services.groups.leaning_on(me, living_in(services))]
+    wishes = [wished_voters(hosted.slot, state, hosted.group.configuration.all_voters()) for hosted in leaning]
+    return [hosted for hosted, wish in zip(leaning, wishes, strict=True) if wish and me not in wish]
+
+
+def _ends_quorum(services: Services) -> bool:
+    configuration, living = services.ledger.configuration, living_in(services)
+    me = services.identity.node_id
+    return is_quorum(configuration, living | {me}) and not is_quorum(configuration, living - {me})
+
+
+def stop_warnings(services: Services) -> list[str]:
+    """Describe what the nodes that keep running lose when this one stops."""
+    me, members = services.identity.node_id, services.ledger.state.active_members()
+    living, quorum = living_in(services), services.ledger.quorum()
+    running = [node for node in living - {me} if members[node].trusted]
+    if not running or me not in members:
+        return []
+
+    def names(nodes: Iterable[NodeId]) -> str:
+        return ", ".join(sorted(members[node].name for node in nodes if node in members))
+
+    if _ends_quorum(services):
+        stopped = [node for node in quorum.voters if node in members and is_stopping(members[node])]
+        cure = ""
+        if me in stopped:
+            cure = (
+                f". To keep {names(running)} writable instead, start this node, run `freecloud nodes drain NAME` for "
+                f"{names(stopped)}, and stop it again"
+            )
+        return [
+            f"the mesh has no quorum without this node: running apps keep serving, but writes fail until "
+            f"{quorum.needed} of the voters {names(quorum.voters)} are running{cure}"
+        ]
+    if slots := services.groups.leaning_on(me, living):
+        return [f"the buckets in index group {', '.join(map(str, slots))} have no quorum until this node returns"]
+    staying = [node for node, member in members.items() if node != me and is_eligible(member)]
+    if not keeps_votes(services) and 0 < len(staying) < VOTERS_KEPT:
+        return [
+            f"this node gives up its vote, because some nodes run an older version: until it returns, the mesh needs "
+            f"{names(staying)} for a quorum"
+        ]
+    return []

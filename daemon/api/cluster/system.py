@@ -1,0 +1,158 @@
+"""The daemon itself: stop it, its background work, recovery."""
+
+from __future__ import annotations
+
+import trio
+
+from consensus.ledger.ledger_entries import ChangeMember
+from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
+from daemon.api.body import json_of
+from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_moved
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.api.views import observed
+from daemon.base.clock import deadline_in
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
+from daemon.cluster.rejoin import forget_drained, note_drained
+from daemon.documents.system import Job, Jobs, StopLine
+from daemon.web.answers import LINES, Emit, Lines
+from mesh.errors import DeadlineError, FreecloudError
+
+STOP = schema((), drain="boolean")
+
+DRAIN_TIMEOUT_S = 90.0
+AT_ONCE_S = 2.0
+KNOWS_AGAIN_S = 5.0
+"""A node that the voters have let go a moment ago does not hear of what is agreed until it looks around (three s)."""
+
+VOTERS_S = 5.0
+TAKE_BACK_S = 5.0
+LEDGER_GONE_S = 1.0
+"""The ledger keeps its deadlines for as long as it runs; a node that ends under a `down` must not wait for it."""
+
+
+async def stop(call: Call) -> Lines[StopLine]:
+    wanted = await json_of(call, STOP)
+    return Lines(lambda emit: _stop(call.services, bool(wanted.get("drain")), emit))
+
+
+async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
+    """Hand over what is here, then stop once the answer is out.
+
+    Who asked for it may leave before that (Ctrl-C, a closed terminal): then this node goes on as it was.
+    """
+    try:
+        await _hand_over(services, drain, emit)
+        last = _line("stopping", stopped=True)
+        if warnings := stop_warnings(services):
+            last["warnings"] = warnings
+        await emit(last)
+    except BaseException:
+        if not services.is_ending():  # by another's word: then its next start takes it back
+            await _take_back(services)
+        raise
+    services.stop()
+
+
+def _line(text: str, *, stopped: bool = False) -> StopLine:
+    return {"text": text, "stopped": stopped}
+
+
+async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
+    """Drain if others can take over, then let others lead."""
+    me = services.identity.node_id
+    members = {node: one for node, one in services.ledger.state.active_members().items() if one.trusted}
+    others = [node for node in members if node != me and observed(services, node).state in ("alive", "suspect")]
+    drain = drain and any(members[node].status is MemberStatus.ACTIVE for node in others)
+    if others and me in members:  # its copy may end before the entry that admitted it
+        if drain:
+            await emit(_line("moving apps to other nodes"))
+        try:
+            await services.ledger.read_barrier(deadline=deadline_in(KNOWS_AGAIN_S))
+            # Whom somebody drained by hand stays drained at the next start.
+            if services.ledger.state.members[me].status is MemberStatus.ACTIVE:
+                await trio.to_thread.run_sync(note_drained, services.home)
+            if services.home.drained.exists():
+                await _set_draining(services, True, change_deadline(services, CHANGE_S if drain else AT_ONCE_S))
+        except FreecloudError as error:
+            await emit(_line(f"cannot drain: {error}"))
+        else:
+            if drain:
+                await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
+    if services.ledger.is_leader and others:
+        await emit(_line("transferring leadership"))
+        try:
+            await services.ledger.transfer_leadership(deadline=deadline_in(5))
+        except FreecloudError as error:
+            await emit(_line(f"cannot transfer leadership: {error}"))
+    deadline = deadline_in(VOTERS_S)
+    await until_votes_moved(services, deadline)
+
+
+async def _set_draining(services: Services, on: bool, deadline: float) -> None:
+    """Wait for the end of it whoever leaves meanwhile: what takes an entry back must not overtake it."""
+    away_until_ms = UNTIL_RESTARTED if on and keeps_votes(services) else 0
+    entry = ChangeMember(services.identity.node_id, None, None, on, None, None, away_until_ms, None, None)
+    with trio.CancelScope(deadline=deadline + LEDGER_GONE_S, shield=True) as scope:
+        await services.ledger.propose(entry, deadline=deadline)
+    if scope.cancelled_caught:
+        raise DeadlineError("the node stopped before the change was confirmed")
+
+
+async def _take_back(services: Services) -> None:
+    """Into service again, unless somebody else than `down` had drained it."""
+    if not services.home.drained.exists():
+        return
+    try:
+        await _set_draining(services, False, change_deadline(services, TAKE_BACK_S))
+    except FreecloudError as error:
+        services.events.add(
+            "node.drained",
+            f"this node stays drained until it restarts or `freecloud nodes drain --off` is run for it: {error}",
+        )
+    else:
+        forget_drained(services.home)
+
+
+async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]) -> None:
+    """Wait until no replica is assigned here, or time is up; tell how many are left."""
+    me = services.identity.node_id
+    last = -1
+    while trio.current_time() < deadline:
+        seen = services.pulse.count
+        left = sum(assignment.node == me for assignment in services.ledger.state.assignments.values())
+        if left == 0:
+            await _until_drained(services, emit)
+            return
+        if left != last:
+            last = left
+            await emit(_line(f"{left} replica{'s' * (left != 1)} still on this node"))
+        with trio.move_on_at(deadline):
+            await services.pulse.wait_after(seen)
+
+
+async def _until_drained(services: Services, emit: Emit[StopLine]) -> None:
+    """Wait for the open requests of the replicas that have moved. The lines also keep the client from timing out."""
+    quiet_s = AT_ONCE_S
+    with trio.move_on_after(services.config.limits.http_answer_s):
+        while True:
+            with trio.move_on_after(quiet_s):
+                await services.runner.wait_drained()
+                return
+            await emit(_line("waiting for open requests to finish"))
+            quiet_s = DRAIN_TIMEOUT_S
+
+
+async def list_jobs(call: Call) -> Jobs:
+    """Background work of this node, one row each."""
+    told: list[Job] = [
+        {"name": job.name, "state": "running", "progress": job.progress, "text": job.text}
+        for job in call.services.jobs.list()
+    ]
+    return {"jobs": told}
+
+
+OPERATIONS = (
+    Operation("POST", "/v1/daemon/stop", "admin", "Drain this node and stop its daemon", stop, StopLine, STOP, LINES),
+    Operation("GET", "/v1/jobs", "read", "List background jobs", list_jobs, Jobs),
+)

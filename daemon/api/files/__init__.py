@@ -1,0 +1,1 @@
+"""The routes for buckets, objects, shares, S3 keys, CDNs and remotes."""

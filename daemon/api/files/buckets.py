@@ -1,0 +1,263 @@
+"""The routes for buckets, their listings and the status of the file store."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from math import ceil
+from typing import Any
+
+from consensus.layout.table import COPIES, PARTITIONS, Layout
+from consensus.ledger.ledger_state import LedgerState
+from consensus.proposals.refusal_texts import plain
+from daemon.api.body import check, json_of
+from daemon.api.cluster.groups import group_states
+from daemon.api.files import objects
+from daemon.api.operations import Call, Operation, schema
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.files import (
+    BucketChanged,
+    Buckets,
+    FilesStatus,
+    HolderState,
+    ObjectPage,
+    Rekeying,
+)
+from mesh.errors import MissingError, UsageError
+from mesh.names import NodeId
+from storage.index.index_entries import Expiry
+from storage.index.index_expiry import wrong_expiry
+from storage.index.index_tables import KEYS_MAX
+from storage.objects.conditions import (
+    refuse_conditions,
+)
+from storage.objects.redact import short_id
+from storage.objects.service import VERSIONS_LEVEL
+from storage.replication.chunk_calls import NodeDebts
+
+BUCKET = "/v1/buckets/{bucket}"
+
+LIST = schema((), prefix="string", delimiter="string", after="string", limit="integer", metadata="boolean")
+
+NAMED = schema((), name="string")
+MAKE = schema((), quota_bytes="integer")
+SETTINGS = schema((), quota_bytes="integer", versioning="string", expiry="object[]")
+EXPIRY = schema((), prefix="string", after_s="integer", old_after_s="integer", old_kept="integer")
+SETTINGS["properties"]["expiry"]["items"] = EXPIRY
+REKEY = schema((), bucket="string")
+
+
+async def _refresh(call: Call, name: str | None) -> list[int]:
+    """This bucket, or all; returns the groups whose copies here stay old."""
+    files = call.services.files
+    if name:
+        age_s = await files.refresh(name, or_old=True)
+        ages = {files.indexes.group_of(name): age_s} if age_s else {}
+    else:
+        ages = await files.indexes.refresh_all()
+    call.note_age(max(ages.values(), default=0.0))
+    return sorted(ages)
+
+
+async def list_buckets(call: Call) -> Buckets:
+    """All, or the one that is named, if there is one: no other group is woken or waited for then."""
+    files, name = call.services.files, call.query("name")
+    stale = await _refresh(call, name)
+    try:
+        found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
+    except MissingError:
+        found = []
+    return {
+        "buckets": [
+            {
+                "name": bucket.name,
+                "id": short_id(bucket.bucket_id),
+                "created_at": when(bucket.created_ms),
+                "group": files.indexes.group_of(bucket.name),
+                "objects": bucket.objects,
+                "old_versions": bucket.old_versions,
+                "versioning": bucket.settings.versioning.value,
+                "expiry": [
+                    {
+                        "prefix": each.prefix,
+                        "after_s": each.after_s,
+                        "old_after_s": each.old_after_s,
+                        "old_kept": each.old_kept,
+                    }
+                    for each in bucket.settings.expiry
+                ],
+                "size_bytes": bucket.size_bytes,
+                "incomplete_uploads": uploads,
+                "incomplete_upload_bytes": upload_bytes,
+                "quota_bytes": bucket.quota_bytes or None,
+                "public": call.services.cdn.access(bucket.bucket_id)[0],
+                "website": call.services.cdn.access(bucket.bucket_id)[1],
+            }
+            for bucket, (uploads, upload_bytes) in zip(found, map(files.incomplete_uploads, found), strict=True)
+        ],
+        "stale_groups": stale,
+        "unavailable_groups": [] if name else files.indexes.unavailable(),
+    }
+
+
+async def make_bucket(call: Call) -> BucketChanged:
+    name, quota = call.path("bucket"), call.query("quota_bytes", "0")
+    if not (quota.isascii() and quota.isdigit() and len(quota) < 17):
+        raise UsageError(f"quota_bytes must be a whole number of bytes, not {quota!r}")
+    if (headers := call.headers).get("content-length", "0") != "0" or "transfer-encoding" in headers:
+        raise UsageError(
+            "a request to create a bucket cannot have a body",
+            hint="to upload an object, add /KEY after the bucket name",
+        )
+    await call.services.files.make_bucket(name, int(quota), deadline=change_deadline(call.services))
+    return {"name": name}
+
+
+async def change_bucket(call: Call) -> BucketChanged:
+    """What is not named stays as it is."""
+    refuse_conditions(call.headers, "changing a bucket")
+    name, services, wanted = call.path("bucket"), call.services, await json_of(call, SETTINGS)
+    quota, versioning, expiry = wanted.get("quota_bytes"), wanted.get("versioning"), wanted.get("expiry")
+    if versioning not in (None, "on", "off"):
+        raise UsageError(f"versioning must be on or off, not {versioning!r}")
+    if quota is None and versioning is None and expiry is None:
+        raise UsageError("no bucket setting was given", why=f"valid fields: {', '.join(SETTINGS['properties'])}")
+    # Each is an entry of its own. The quota is the first, so all that could refuse a later one is asked before.
+    rules = tuple(map(_expiry_of, expiry or ()))
+    if why := wrong_expiry(rules):
+        raise UsageError("invalid expiry rule", why=plain(why))
+    if versioning is not None or expiry is not None:
+        services.files.check_level(VERSIONS_LEVEL)
+    if quota is not None:
+        await services.files.set_quota(name, quota, deadline=change_deadline(services))
+    if versioning is not None:
+        await services.versions.keep(name, on=versioning == "on", deadline=change_deadline(services))
+    if expiry is not None:
+        await services.expirer.set(name, rules, deadline=change_deadline(services))
+    return {"name": name}
+
+
+def _expiry_of(told: dict[str, Any]) -> Expiry:
+    check(told, EXPIRY)
+    return Expiry(told.get("prefix") or "", told.get("after_s"), told.get("old_after_s"), told.get("old_kept") or 0)
+
+
+async def remove_bucket(call: Call) -> BucketChanged:
+    name = call.path("bucket")
+    refuse_conditions(call.headers, "removing a bucket")
+    await call.services.files.refresh(name)
+    await call.services.files.remove_bucket(name, deadline=change_deadline(call.services))
+    return {"name": name}
+
+
+def limit_of(call: Call) -> int:
+    """How much one page may tell."""
+    limit = call.query("limit", str(KEYS_MAX))
+    if not (limit.isascii() and limit.isdigit() and 1 <= int(limit[:9]) <= KEYS_MAX):
+        raise UsageError(f"limit must be a number from 1 to {KEYS_MAX}, not {limit!r}")
+    return int(limit)
+
+
+async def list_objects(call: Call) -> ObjectPage:
+    limit, files = limit_of(call), call.services.files
+    call.note_age(await files.refresh(call.path("bucket"), or_old=True))
+    page = files.page(
+        call.path("bucket"),
+        prefix=call.query("prefix"),
+        delimiter=call.query("delimiter"),
+        after=call.query("after"),
+        limit=limit,
+    )
+    with_metadata = call.is_set("metadata") and objects.stores_metadata(call.services)
+    describe = objects.with_metadata if with_metadata else objects.document
+    found = [describe(each) for each in page.objects]
+    return {"objects": found, "prefixes": list(page.prefixes), "after": page.after}
+
+
+async def rekey(call: Call) -> Rekeying:
+    """Of the bucket that is named, or of all."""
+    name = (await json_of(call, REKEY)).get("bucket")
+    files, work = call.services.files, call.services.rekey
+    await _refresh(call, name)
+    found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
+    old = [bucket for bucket in found if work.old([bucket])]
+    unavailable = [] if name else files.indexes.unavailable()
+    await work.ask(old)
+    return {"buckets": [bucket.name for bucket in old], "objects": work.old(old), "unavailable_groups": unavailable}
+
+
+async def files_status(call: Call) -> FilesStatus:
+    services = call.services
+    here, table = services.chunks.statistics(), services.ledger.state.layout.table
+    buckets, unavailable = services.files.indexes.buckets_at_hand(), services.files.indexes.unavailable()
+    partition_bytes = sum(bucket.size_bytes for bucket in buckets) / PARTITIONS
+    debts = await services.debts.of(() if table is None else table.nodes)
+    holders = [] if table is None else _holders(table, services.ledger.state, partition_bytes, debts)
+    left_s = [each.left_s for each in debts.values() if each.left_s is not None]
+    is_known = len(left_s) == len(debts) and all(holder["answers"] for holder in holders)
+    return {
+        "copies": COPIES,
+        "holders": holders,
+        "groups": group_states(services),
+        "moving": 0 if table is None else len(table.moving()),
+        "pieces_here": here.chunks,
+        "chunks_here": here.chunks,
+        "bytes_here": here.stored_bytes,
+        "pending_bytes": await services.reclaim.pending_bytes(),
+        "is_short_of_space": services.reclaim.is_short(),
+        "missing": sum(holder["missing"] for holder in holders),
+        "lost": services.census.lost,
+        "done_in_s": ceil(max(left_s, default=0.0)) if is_known else None,
+        "on_guests": services.guest_copies.held,
+        "on_untrusted_nodes": services.guest_copies.held,
+        "damaged": here.damaged,
+        "under_old_keys": services.rekey.old(buckets),
+        "unavailable_groups": unavailable,
+    }
+
+
+def _holders(
+    table: Layout, state: LedgerState, partition_bytes: float, debts: Mapping[NodeId, NodeDebts]
+) -> list[HolderState]:
+    owed = [debt for each in debts.values() for debt in each.owed]
+    held = Counter(node for place in table.places for node in place.holders)
+    found: list[HolderState] = []
+    for index, node_id in enumerate(table.nodes):
+        awaited = len(state.layout.awaited(node_id))
+        if held[index] or awaited:
+            member = state.members[node_id]
+            found.append(
+                {
+                    "node": member.name,
+                    "zone": member.zone,
+                    "partitions": held[index],
+                    "awaited": awaited,
+                    "awaited_bytes": round(awaited * partition_bytes),
+                    "missing": sum(debt.copies for debt in owed if debt.node_id == node_id),
+                    "answers": node_id in debts,
+                }
+            )
+    return sorted(found, key=lambda holder: holder["node"])
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/files", "read", "Show storage status", files_status, FilesStatus),
+    Operation(
+        "POST", "/v1/files/rekey", "data", "Re-encrypt objects that use old keys", rekey, Rekeying, REKEY, adds=True
+    ),
+    Operation("GET", "/v1/buckets", "data", "List buckets", list_buckets, Buckets, query=NAMED),
+    Operation("PUT", BUCKET, "data", "Create a bucket", make_bucket, BucketChanged, adds=True, query=MAKE),
+    Operation(
+        "PATCH",
+        BUCKET,
+        "data",
+        "Change a bucket's settings",
+        change_bucket,
+        BucketChanged,
+        SETTINGS,
+    ),
+    Operation("DELETE", BUCKET, "data", "Remove an empty bucket", remove_bucket, BucketChanged),
+    Operation("GET", BUCKET, "data", "List the objects in a bucket", list_objects, ObjectPage, query=LIST),
+    *objects.OPERATIONS,
+)

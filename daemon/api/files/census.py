@@ -1,0 +1,90 @@
+"""Whether every object has its copies, counted now."""
+
+from __future__ import annotations
+
+import trio
+
+from daemon.api.operations import Call, Operation, schema
+from daemon.api.services import Services
+from daemon.api.views import observed
+from daemon.documents.files import FilesChecked
+from daemon.web.answers import LINES, Emit, Lines
+from mesh.errors import UsageError
+from storage.index.index_rules import version_name
+from storage.maintenance.audit import Count
+from storage.objects.bloom import PART
+
+CHECK = schema((), read="boolean")
+
+TELL_EVERY_S = 1.0
+FIRST_CONTACT_S = 5.0
+
+
+async def check_files(call: Call) -> Lines[FilesChecked]:
+    read = call.query("read", "false")
+    if read not in ("true", "false"):
+        raise UsageError(f"read must be true or false, not {read!r}")
+    return Lines(lambda emit: _follow(call.services, emit, reads=read == "true"))
+
+
+async def _wait_for_first_contact(services: Services) -> None:
+    """Wait briefly for nodes that this one has not heard since it started, or their copies would count as missing."""
+    with trio.move_on_after(FIRST_CONTACT_S):
+        while any(
+            member.trusted and observed(services, member.node_id).state == "unknown"
+            for member in services.ledger.state.active_members().values()
+        ):
+            await services.pulse.wait_after(services.pulse.count)
+
+
+async def _follow(services: Services, emit: Emit[FilesChecked], *, reads: bool) -> None:
+    """How far it is, now and then; the last line has all."""
+    await _wait_for_first_contact(services)
+    tell_at = trio.current_time() + TELL_EVERY_S
+
+    async def counted(count: Count, held: object) -> None:
+        nonlocal tell_at
+        if trio.current_time() >= tell_at:
+            await emit(_document(services, count, done=False))
+            tell_at = trio.current_time() + TELL_EVERY_S
+
+    count = await services.census.take(counted, lambda having, _: having if reads else set())
+    await emit(_document(services, count, done=True))
+
+
+def _document(services: Services, count: Count, *, done: bool) -> FilesChecked:
+    members = services.ledger.state.active_members().values()
+    return {
+        "objects": count.objects,
+        "pieces": count.chunks,
+        "chunks": count.chunks,
+        "short": count.short,
+        "lost": count.lost,
+        "named": [
+            {
+                "bucket": bucket,
+                "key": key,
+                "version": None if number < 0 else version_name(number),
+                "is_upload": number == PART,
+            }
+            for bucket, key, number in (count.named if done else ())
+        ],
+        "unchecked": count.unlisted,
+        "stale_groups": count.stale,
+        "silent": sorted(each.name for each in members if each.trusted and each.node_id not in count.answering),
+        "done": done,
+    }
+
+
+OPERATIONS = (
+    Operation(
+        "GET",
+        "/v1/files/check",
+        "data",
+        "Check the copies of all objects",
+        check_files,
+        FilesChecked,
+        media_type=LINES,
+        query=CHECK,
+    ),
+)

@@ -1,0 +1,222 @@
+"""The routes that upload, download and remove one object."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from urllib.parse import unquote_to_bytes
+
+from consensus.layout.table import COPIES
+from daemon.api.files.digests import checked, digests_of
+from daemon.api.files.disposition import attachment
+from daemon.api.operations import ARCHIVE, Call, Operation, schema
+from daemon.api.services import Services
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
+from daemon.documents.files import (
+    ObjectRemoved,
+)
+from daemon.documents.files import StoredObject as ObjectDocument
+from daemon.web.answers import CONTENT, Content
+from mesh.errors import ExhaustedError, UsageError
+from storage.index.index_entries import SetMetadata, StoredObject
+from storage.index.index_rules import S3_INDEX_LEVEL
+from storage.objects.conditions import (
+    pinned,
+    plan_read,
+    refuse_conditions,
+    tags_in,
+)
+from storage.objects.incoming import Upload
+from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in, visible_fields
+from storage.replication.capacity import MIB
+
+PLACE = b"/v1/buckets/"
+OBJECT = "/v1/buckets/{bucket}/{key:path}"
+"""A key may hold slashes."""
+
+VERSION = schema((), version="string")
+READ = schema((), version="string", download="boolean")
+
+LARGE_BYTES = 1 << 30
+"""Smaller uploads skip the check for room, because the nodes' reports of free space are minutes old."""
+
+
+def place_of(call: Call) -> tuple[str, str]:
+    """The bucket and the key that the path names, read from it as it was sent.
+
+    The router sees it decoded: there an escaped slash in a bucket's name ends it, and an object is meant that nobody
+    named; and all bytes that are no UTF-8 are one character, so that two keys would be the same.
+
+    Raises:
+        UsageError: It names none.
+    """
+    path: bytes = call.request.scope["raw_path"]
+    bucket, slash, key = path.removeprefix(PLACE).partition(b"/")
+    if not slash:
+        raise UsageError(f"invalid bucket name {call.path('bucket')}/{call.path('key')}", why="it contains a slash")
+    try:
+        return unquote_to_bytes(bucket).decode(), unquote_to_bytes(key).decode()
+    except UnicodeDecodeError as error:
+        raise UsageError("invalid object key", why="it is not valid UTF-8") from error
+
+
+def document(stored: StoredObject) -> ObjectDocument:
+    return {
+        "key": stored.key,
+        "size_bytes": stored.content.size_bytes,
+        "etag": stored.etag,
+        "content_type": stored.content_type,
+        "modified_at": when(stored.modified_ms),
+    }
+
+
+def with_metadata(stored: StoredObject) -> ObjectDocument:
+    told = document(stored)
+    told["metadata"] = {n.removeprefix(USER_PREFIX): v for n, v in stored.fields if n.startswith(USER_PREFIX)}
+    return told
+
+
+def stores_metadata(services: Services) -> bool:
+    """Tell whether all nodes know user metadata. An older node would show it to the readers of a share link."""
+    mesh = services.ledger.state.mesh
+    return mesh is None or mesh.feature_level >= S3_INDEX_LEVEL
+
+
+async def put_object(call: Call) -> ObjectDocument:
+    bucket, key = place_of(call)
+    headers = call.headers
+    if "content-range" in headers:  # to take a part for the whole would lose the rest (RFC 9110 §14.5)
+        raise UsageError(
+            "partial uploads are not supported", why=f"the request has Content-Range {headers['content-range'][:100]}"
+        )
+    content_type, fields = metadata_in(headers)
+    if fields and not stores_metadata(call.services):
+        fields = tuple(field for field in fields if field[0] in STANDARD_FIELDS)
+    conditions = tags_in(headers)
+    if "if-unmodified-since" in headers:
+        files = call.services.files
+        await files.refresh(bucket)
+        conditions = pinned(headers, files.known(files.bucket(bucket), key))
+    upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
+    await check_room(call.services, upload.size_bytes)
+    digests = digests_of(headers)
+    body = checked(_body_of(call), digests) if digests else _body_of(call)
+    told = document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))
+    if not told["modified_at"]:  # it is another one already, or this copy is behind: it was a moment ago
+        told["modified_at"] = when(await call.services.leaders_clock.now_ms())
+    return told
+
+
+async def change_object(call: Call) -> ObjectDocument:
+    """Set the x-amz-meta-* headers of the request on an object, and keep its version, its time and everything else."""
+    (bucket, key), headers, files = place_of(call), call.headers, call.services.files
+    changed = {name: value for name, value in headers.items() if name.startswith(USER_PREFIX)}
+    if not changed or headers.get("content-length", "0") != "0" or "transfer-encoding" in headers:
+        raise UsageError(f"a request to change an object needs {USER_PREFIX}* headers and cannot have a body")
+    await files.refresh(bucket)
+    old = files.find(bucket, key)
+    pinned(headers, old)
+    fields = dict(old.fields) | changed
+    metadata_in(fields)  # checks the total size
+    files.check_level(S3_INDEX_LEVEL)
+    new = replace(old, fields=tuple(sorted(fields.items())))
+    change = SetMetadata(bucket, key, old.etag, old.content_type, new.fields, in_place=True)
+    await files.change(bucket, change, change_deadline(call.services))
+    return with_metadata(new)
+
+
+async def check_room(services: Services, announced_bytes: int) -> None:
+    """Raise ExhaustedError if there cannot be room for as much: its sender would find out after days."""
+    offers = services.ledger.state.layout.offers
+    if announced_bytes < LARGE_BYTES or not offers:
+        return
+    await services.files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
+    all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
+    # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
+    held_bytes = sum(bucket.size_bytes for bucket in services.files.indexes.buckets_at_hand())
+    if (mine := offers.get(services.identity.node_id)) is not None:
+        held_bytes = min(held_bytes, all_bytes * services.chunks.statistics().stored_bytes // (mine.weight * MIB))
+    room_bytes = max(0, all_bytes - held_bytes)
+    if announced_bytes > room_bytes:
+        what = f"not enough space for {announced_bytes >> 30} GiB"
+        why = f"the nodes have {room_bytes >> 30} GiB free in total"
+        raise ExhaustedError(what, why=why, hint="add a node with more disk space", code="limit.room")
+
+
+async def _body_of(call: Call) -> AsyncIterator[bytes]:
+    """All of it, if its sender may still write when it has come: it may take hours, and his token be revoked."""
+    async for piece in call.request.stream():
+        yield piece
+    await call.auth.check_still(call.principal)
+
+
+async def get_object(call: Call) -> Content:
+    return await contents(call, *place_of(call), _version_of(call))
+
+
+def _version_of(call: Call) -> str | None:
+    """None: the object as it is. "" is no such word, but a name that nothing has: a script may have lost it."""
+    if not call.request.scope["query_string"]:
+        return None
+    version: str | None = call.request.query_params.get("version")
+    return version
+
+
+async def contents(call: Call, bucket: str, key: str, version: str | None = None, *, public: bool = False) -> Content:
+    """An object's bytes, or a part of them, or those of an old version; a HEAD is answered by the same, without."""
+    headers = call.headers
+    files = call.services.files
+    call.note_age(await files.refresh(bucket, or_old=True))
+    stored = files.find(bucket, key) if version is None else call.services.versions.find(bucket, key, version)
+    status, told, first, end = plan_read(headers, stored)
+    if stored.fields:
+        told.update(visible_fields(stored, public=public))
+    if call.request.scope["query_string"] and call.is_set("download"):
+        told["content-disposition"] = attachment(key)
+    if status == 304:
+        return Content(304, told, stored.content_type)
+    return Content(
+        status, told, stored.content_type, lambda emit: files.read(bucket, stored, emit, first=first, end=end)
+    )
+
+
+async def remove_object(call: Call) -> ObjectRemoved:
+    (bucket, key), services = place_of(call), call.services
+    headers, version = call.headers, _version_of(call)
+    if version is not None:
+        refuse_conditions(headers, "removing a version")
+        await services.files.refresh(bucket)
+        await services.versions.remove(bucket, key, version, deadline=change_deadline(services))
+    else:
+        expected, unwanted = tags_in(headers)
+        if unwanted or "if-unmodified-since" in headers:
+            await services.files.refresh(bucket)
+            expected, _ = pinned(headers, services.files.find(bucket, key))
+        await services.files.delete(bucket, key, expected, deadline=change_deadline(services))
+    return {"bucket": bucket, "key": key}
+
+
+OPERATIONS = (
+    Operation("PUT", OBJECT, "data", "Upload an object", put_object, ObjectDocument, ARCHIVE, adds=True),
+    Operation("PATCH", OBJECT, "data", "Change an object's user metadata", change_object, ObjectDocument, adds=True),
+    Operation(
+        "GET",
+        OBJECT,
+        "data",
+        "Download an object or a byte range",
+        get_object,
+        ObjectDocument,
+        media_type=CONTENT,
+        query=READ,
+    ),
+    Operation(
+        "DELETE",
+        OBJECT,
+        "data",
+        "Remove an object, or permanently delete a version",
+        remove_object,
+        ObjectRemoved,
+        query=VERSION,
+    ),
+)

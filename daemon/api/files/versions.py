@@ -1,0 +1,78 @@
+"""Old versions of objects over HTTP: looked through, and restored. Their bytes are asked for as the object's are."""
+
+from __future__ import annotations
+
+from daemon.api.body import json_of
+from daemon.api.files.buckets import limit_of
+from daemon.api.operations import ARCHIVE, Call, Operation, schema
+from daemon.base.clock import when
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
+from storage.index.index_entries import StoredObject, Version
+from storage.index.index_rules import version_name
+from storage.objects.conditions import refuse_conditions
+
+PLACE = "/v1/versions/{bucket}"
+BACKUP = "/v1/backup/files/{bucket}"
+
+LIST = schema((), prefix="string", after="string", limit="integer")
+RESTORE = schema(("key", "version"), key="string", version="string")
+
+
+async def list_versions(call: Call) -> VersionPage:
+    limit = limit_of(call)
+    call.note_age(await call.services.files.refresh(call.path("bucket"), or_old=True))
+    found, after = call.services.versions.page(
+        call.path("bucket"), prefix=call.query("prefix"), after=call.query("after"), limit=limit
+    )
+    return {"versions": [_document(each) for each in found], "after": after}
+
+
+def _document(version: Version) -> ObjectVersion:
+    stored = version.past if isinstance(version.past, StoredObject) else None
+    return {
+        "key": version.past.key,
+        "version": version_name(version.number),
+        "is_newest": version.is_newest,
+        "size_bytes": None if stored is None else stored.content.size_bytes,
+        "etag": None if stored is None else stored.etag,
+        "modified_at": when(version.past.modified_ms),
+    }
+
+
+async def restore_version(call: Call) -> ObjectRestored:
+    refuse_conditions(call.headers, "restoring a version")
+    services, wanted = call.services, await json_of(call, RESTORE)
+    await services.files.refresh(call.path("bucket"))
+    bucket, key, version = call.path("bucket"), wanted["key"], wanted["version"]
+    await services.versions.restore(bucket, key, version, deadline=change_deadline(services))
+    return {"bucket": bucket, "key": key, "version": version}
+
+
+async def export_versions(call: Call) -> ExportPage:
+    from daemon.api.files import version_transfer
+
+    return await version_transfer.export_page(call)
+
+
+async def import_version(call: Call) -> VersionImported:
+    from daemon.api.files import version_transfer
+
+    return await version_transfer.import_version(call)
+
+
+OPERATIONS = (
+    Operation("GET", BACKUP, "admin", "Export object versions for a backup", export_versions, ExportPage, query=LIST),
+    Operation("POST", BACKUP, "admin", "Import an object version", import_version, VersionImported, ARCHIVE, adds=True),
+    Operation("GET", PLACE, "data", "List the object versions in a bucket", list_versions, VersionPage, query=LIST),
+    Operation(
+        "POST",
+        PLACE,
+        "data",
+        "Restore an earlier version of an object",
+        restore_version,
+        ObjectRestored,
+        RESTORE,
+        adds=True,
+    ),
+)

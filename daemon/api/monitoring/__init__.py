@@ -1,0 +1,1 @@
+"""The routes for metrics, events, alerts and telemetry destinations."""

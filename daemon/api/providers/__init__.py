@@ -1,0 +1,1 @@
+"""The routes for hosting providers and the vault of their credentials."""

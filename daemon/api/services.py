@@ -1,0 +1,129 @@
+"""What the API's handlers may use; made by `daemon.startup.app_wiring`, owned by nobody else."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import field
+
+import trio
+
+from consensus.groups.recovery import GroupRecovery
+from consensus.groups.service import Groups
+from consensus.ledger.ledger import Ledger
+from daemon.apps.domains.service import Domains
+from daemon.backup.schedule.service import BackupScheduler
+from daemon.base.changes import Pulse
+from daemon.base.tasks import BackgroundTasks
+from daemon.cluster.discovery.address_book import AddressBook
+from daemon.cluster.handover import Succession
+from daemon.cluster.leaders_clock import LeadersClock
+from daemon.cluster.own_record import OwnRecord
+from daemon.cluster.views import MemberViews
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.tls import ApiTls
+from daemon.documents.status import Addresses
+from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.sponsoring import Sponsoring
+from daemon.files.cdn.service import Cdn
+from daemon.files.remotes.service import RemoteService
+from daemon.local.events import EventLog
+from daemon.local.headroom import Headroom
+from daemon.local.refusals import Refusals
+from daemon.monitoring.alerts.service import AlertService
+from daemon.monitoring.export.service import Exports
+from daemon.monitoring.metrics.recorder import Recorder
+from daemon.providers.keeper.service import Keeper
+from daemon.secrets.keys import KeyHolder
+from daemon.secrets.unlocked import UnlockedKey
+from daemon.sql.app_databases import AppDatabases
+from daemon.sql.database import Database
+from daemon.sql.instances import Instances
+from daemon.sql.shards.service import Shards
+from gossip.service import Gossip
+from mesh.dataclass import dataclass
+from mesh.job import Jobs
+from mesh.peers.peers import Peers
+from mesh.security.identity import Identity
+from scheduler.agent.runner import Runner
+from scheduler.app_exec import AppExec
+from scheduler.app_logs import AppLogs
+from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.transfer import BundleExchange
+from scheduler.ingress.ingress import Ingress
+from scheduler.runtimes.sandbox_report import SandboxReport
+from scheduler.service import Scheduler
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance.audit import Census
+from storage.maintenance.backlog import Debts
+from storage.maintenance.expiry import Expirer
+from storage.maintenance.guest_copies import GuestCopies
+from storage.maintenance.reclaim import Reclaim
+from storage.maintenance.rekey import Rekey
+from storage.objects.service import Files
+from storage.objects.versions import Versions
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """One running node, seen from its API."""
+
+    config: Config
+    home: Home
+    headroom: Headroom
+    identity: Identity
+    addresses: Addresses
+    api_tls: ApiTls
+    peers: Peers
+    gossip: Gossip
+    address_book: AddressBook
+    own_record: OwnRecord
+    views: MemberViews
+    ledger: Ledger
+    groups: Groups
+    group_recovery: GroupRecovery
+    succession: Succession
+    leaders_clock: LeadersClock
+    keys: KeyHolder
+    vault_key: UnlockedKey
+    keeper: Keeper
+    bundles: BundleStore
+    bundle_exchange: BundleExchange
+    scheduler: Scheduler
+    runner: Runner
+    logs: AppLogs
+    app_databases: AppDatabases
+    exec: AppExec
+    ingress: Ingress
+    domains: Domains
+    files: Files
+    versions: Versions
+    database: Database
+    shards: Shards
+    instances: Instances
+    expirer: Expirer
+    chunks: Shelf
+    debts: Debts
+    census: Census
+    rekey: Rekey
+    reclaim: Reclaim
+    sponsoring: Sponsoring
+    sleep: SleepService
+    guest_copies: GuestCopies
+    remotes: RemoteService
+    jobs: Jobs
+    metrics: Recorder
+    alerts: AlertService
+    exports: Exports
+    cdn: Cdn
+    backups: BackupScheduler
+    events: EventLog
+    refusals: Refusals
+    pulse: Pulse
+    tasks: BackgroundTasks
+    sandbox: str
+    sandbox_report: SandboxReport
+    not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it
+    stop: Callable[[], None]
+    is_ending: Callable[[], bool]
+    started_at: float = field(default_factory=trio.current_time)

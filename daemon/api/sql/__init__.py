@@ -1,0 +1,1 @@
+"""The routes for SQL queries, shards and attached servers."""

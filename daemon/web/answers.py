@@ -1,0 +1,185 @@
+"""The three shapes of an answer: one JSON document, one a line as things happen, or the bytes of an object."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, Generic, TypeVar
+
+import trio
+
+from daemon.api.asgi import Receive, Response, Scope, Send
+from daemon.documents.problem import BrokenOff
+from daemon.web.problems import MEDIA_TYPE, problem
+from mesh.errors import FreecloudError
+from mesh.http.limits import SOON_BYTES_MAX
+from mesh.http.messages import BROKEN_OFF, PeerGone
+from mesh.rpc.failures import sole_error
+
+JSON = "application/json"
+LINES = "application/x-ndjson"
+CONTENT = "application/octet-stream"
+"""Bytes as somebody has put them; the answer itself names their type."""
+
+D = TypeVar("D")
+"""A type of `daemon.documents`."""
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
+
+
+def document(value: Any, status: int = 200) -> Response:
+    """One JSON document; never cached, never sniffed."""
+    headers = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
+    return Response(_encoded(value) + b"\n", status, headers, media_type=JSON)
+
+
+def _encoded(value: Any) -> bytes:
+    """What every JSON reader takes: an infinite number is nobody's answer."""
+    return _ENCODER.encode(value).encode()
+
+
+Emit = Callable[[D], Awaitable[None]]
+"""Sends one document of a streamed answer; raises when the caller is gone, or may not have it any more."""
+
+Allow = Callable[[], Awaitable[None]]
+"""Raises RefusedError when the caller may not go on."""
+
+
+class Lines(Response, Generic[D]):
+    """One JSON document a line, as `produce` emits them.
+
+    Not an async generator: `produce` may hold nurseries and scopes, which must not be held across a yield. It is
+    cancelled when the caller goes away. An error after the first byte is a last line {"problem": …}. Given as a lambda
+    it is held to D; mypy does not look into a `functools.partial`.
+
+    `allow` is asked before each line, for an answer may last longer than the right to it; it raises when that ends.
+    `failed` is told of the error that ended it.
+    """
+
+    media_type = LINES
+    allow: Allow | None = None
+    failed: Callable[[FreecloudError], None] | None = None
+
+    def __init__(self, produce: Callable[[Emit[D]], Awaitable[None]]) -> None:
+        super().__init__(headers={"Cache-Control": "no-store"})
+        del self.headers["content-length"]
+        self._produce = produce
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+
+        async def tell(value: D | BrokenOff) -> None:
+            line = _encoded(value) + b"\n"
+            await send({"type": "http.response.body", "body": line, "more_body": True})
+
+        async def emit(value: D) -> None:
+            if self.allow is not None:
+                await self.allow()
+            await tell(value)
+
+        async def until_gone() -> None:
+            while (await receive())["type"] != "http.disconnect":
+                continue
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(until_gone)
+            with suppress(PeerGone):  # who left needs no answer
+                try:
+                    await self._produce(emit)
+                except (FreecloudError, BaseExceptionGroup) as failure:
+                    error = failure if isinstance(failure, FreecloudError) else _told(failure)
+                    if self.failed is not None:
+                        self.failed(error)
+                    await tell({"problem": problem(error)})
+                await send({"type": "http.response.body", "body": b"", "more_body": False})
+            nursery.cancel_scope.cancel()
+
+
+Give = Callable[[bytes | memoryview], Awaitable[None]]
+"""Sends a piece of an object."""
+
+
+class Content(Response):
+    """The contents of an object, as `read` emits them; an answer to HEAD, or without `read`, has none.
+
+    The status is told with the first bytes, so that an object that cannot be read is a problem like any other. What
+    fails later breaks the connection off, for a client would take less than it was told for all.
+
+    Without a Content-Length among the headers the answer ends when `read` does.
+
+    `allow` and `failed` as with `Lines`.
+    """
+
+    allow: Allow | None = None
+    failed: Callable[[FreecloudError], None] | None = None
+
+    def __init__(
+        self,
+        status: int,
+        headers: Mapping[str, str],
+        media_type: str,
+        read: Callable[[Give], Awaitable[None]] | None = None,
+    ) -> None:
+        # Not by Starlette, who says that all text is in UTF-8, and would count bytes that are still to come.
+        self.status_code, self.body, self.background = status, b"", None
+        told = {"content-type": media_type, "cache-control": "private, no-cache"}
+        told.update([(name.lower(), value) for name, value in headers.items()])
+        self._is_open = read is not None and "content-length" not in told
+        if not self._is_open and status != 304:
+            told.setdefault("content-length", "0")
+        self.raw_headers = [(name.encode("latin-1"), value.encode("latin-1")) for name, value in told.items()]
+        self._left = int(told.get("content-length", "0"))
+        self._read = read
+        self.is_large = self._is_open or self._left > SOON_BYTES_MAX
+        """Whether it leaves at its reader's pace."""
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        begun = False
+        left = self._left  # a small answer leaves as a whole
+
+        async def begin() -> None:
+            nonlocal begun
+            begun = True
+            await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+
+        async def emit(piece: bytes | memoryview) -> None:
+            nonlocal left
+            if self.allow is not None:
+                await self.allow()
+            if not begun:
+                await begin()
+            left -= len(piece)
+            await send({"type": "http.response.body", "body": piece, "more_body": left > 0 or self._is_open})
+
+        try:
+            if self._read is not None and scope["method"] != "HEAD":
+                await self._read(emit)
+        except FreecloudError as error:
+            if self.failed is not None:
+                self.failed(error)
+            if begun:
+                scope[BROKEN_OFF] = True
+                return
+            told = problem(error)
+            refusal = document(told, told["status"])
+            refusal.headers["Content-Type"] = MEDIA_TYPE
+            await refusal(scope, receive, send)
+            return
+        if not begun or self._is_open:
+            if not begun:
+                await begin()
+            await send({"type": "http.response.body", "body": b"", "more_body": False})
+
+
+def _told(group: BaseExceptionGroup[BaseException]) -> FreecloudError:
+    """The error that a producer's own nursery wrapped; a client that left comes out as that, a bug as it is."""
+    rest = group
+    if (gone := group.subgroup(PeerGone)) is not None:
+        _, without = group.split(PeerGone)
+        if without is None:
+            raise PeerGone("the client disconnected") from gone
+        rest = without
+    return sole_error(rest)

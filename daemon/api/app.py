@@ -13,11 +13,13 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 import trio
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Match, Route
 
 from daemon.api.access import certificate, cors, tokens
 from daemon.api.access.authenticator import Authenticator
 from daemon.api.apps import app_exec, app_logs, apps, deploys, detection, domains, ingress, secrets
-from daemon.api.asgi import Match, Receive, Request, Response, Route, Scope, Send
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
 from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, status, system, wake
@@ -38,6 +40,7 @@ from daemon.web.auth import BEARER, VISITOR, Principal, principal_of_socket
 from daemon.web.failures import keep_names_out_of_the_log
 from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, MissingError, RefusedError, UsageError
+from mesh.http.asgi import Receive, Scope, Send
 from storage.objects.conditions import NoSuchPart
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ import re
 from types import NoneType
 from typing import Any
 
-from daemon.api.asgi import Request
+from starlette.requests import Request
+
 from daemon.api.large_bodies import Arrival
 from daemon.api.operations import NO, YES, Call
 from mesh.errors import ExhaustedError, UsageError

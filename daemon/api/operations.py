@@ -8,8 +8,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import field
 from typing import Any, Generic
 
+from starlette.requests import Request
+
 from daemon.api.access.authenticator import Authenticator
-from daemon.api.asgi import Request
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.schemas import components, reference
 from daemon.api.services import Services

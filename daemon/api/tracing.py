@@ -11,11 +11,11 @@ from typing import Any
 
 import trio
 
-from daemon.api.asgi import Receive, Scope, Send
 from daemon.api.files import buckets, objects, shares
 from daemon.api.operations import FAILURE, OPERATION, Operation
 from daemon.api.sql import database
 from mesh.errors import FreecloudError
+from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import PeerGone
 from mesh.tracing.context import context_of
 from mesh.tracing.sampling import Sampler

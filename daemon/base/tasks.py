@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import logging
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import trio
 
 from mesh.backoff import Backoff
 from mesh.errors import DamagedError, FencedError, FreecloudError
+from mesh.rpc.failures import leaves_of
 
 logger = logging.getLogger(__name__)
 
@@ -76,7 +77,7 @@ class BackgroundTasks:
                 except* (FencedError, DamagedError):
                     raise
                 except* Exception as group:
-                    self._report(name, list(leaves(group)), restarts)
+                    self._report(name, leaves_of(group), restarts)
                 if not restarts:
                     return
                 await trio.sleep(backoff.failed(trio.current_time() - started_at))
@@ -89,15 +90,6 @@ class BackgroundTasks:
         text += ", and restarts automatically" if restarts else ""
         self._failures[name] = trio.current_time(), text
         self._note("task.failed", text)
-
-
-def leaves(error: BaseException) -> Iterator[BaseException]:
-    """Yield the exceptions inside nested exception groups."""
-    if isinstance(error, BaseExceptionGroup):
-        for inner in error.exceptions:
-            yield from leaves(inner)
-    else:
-        yield error
 
 
 def _describe(error: BaseException) -> str:

@@ -13,7 +13,6 @@ from math import inf
 
 import trio
 
-from daemon.api.asgi import Receive, Scope, Send
 from daemon.cluster.bootstrap import Answer, others_of, reason_to_wait
 from daemon.cluster.membership import MeshFile
 from daemon.config.config import Config
@@ -25,7 +24,7 @@ from daemon.config.tls import ApiTls
 from daemon.local.ready import Ready
 from daemon.web import health
 from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError, UnreachableError, UsageError
-from mesh.http.asgi import serve_asgi
+from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.loop.accepting import accept_chosen
 from mesh.peers.join import serve_join
 from mesh.peers.join_secret import NoMesh, answer_secret, ask_with_secret

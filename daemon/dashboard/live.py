@@ -21,7 +21,6 @@ from typing import Any
 
 import trio
 
-from daemon.api.asgi import Receive, Send
 from daemon.api.body import check
 from daemon.api.operations import schema
 from daemon.api.services import Services
@@ -31,6 +30,7 @@ from daemon.dashboard.live_subscriptions import MakeCall, Subscriptions
 from daemon.web.auth import Principal
 from daemon.web.problems import problem
 from mesh.errors import ExhaustedError, FreecloudError, UsageError
+from mesh.http.asgi import Receive, Send
 from mesh.http.messages import PeerGone
 from mesh.rpc.failures import leaves_of, sole_error
 

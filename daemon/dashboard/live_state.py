@@ -8,10 +8,10 @@ from typing import Any
 from urllib.parse import urlencode
 
 import trio
+from starlette.requests import Request
 
 from daemon.api.access import tokens
 from daemon.api.apps import apps, domains, secrets
-from daemon.api.asgi import Request
 from daemon.api.cluster import nodes, status
 from daemon.api.operations import Operation
 from daemon.api.providers import node_services, provider_tasks, vault

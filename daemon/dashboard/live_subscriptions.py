@@ -7,9 +7,9 @@ from functools import partial
 from typing import Any
 
 import trio
+from starlette.requests import Request
 
 from daemon.api.apps.app_logs import check_log_names, line_count
-from daemon.api.asgi import Request
 from daemon.api.body import check
 from daemon.api.operations import Call, schema
 from daemon.api.services import Services

@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 
 import trio
+from starlette.requests import Request
 
-from daemon.api.asgi import Request
 from daemon.web.answers import Content, Give
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError, MissingError

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from consensus.groups.directory import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.base.clock import wall_ms
-from daemon.base.tasks import leaves
 from daemon.cluster.discovery.relocation import run_at_present_address
 from daemon.cluster.fencing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
 from daemon.cluster.joining import check_home, with_matching_passphrase
@@ -24,6 +23,7 @@ from daemon.local.ready import Ready, say
 from mesh.errors import DamagedError, FailedError, FencedError, FreecloudError, UsageError
 from mesh.loop.allocator import use_one_arena
 from mesh.names import NodeId
+from mesh.rpc.failures import leaves_of
 
 if TYPE_CHECKING:
     from daemon.edge.hosted.startup import HostedStart
@@ -153,7 +153,7 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
                 "it was removed or unmounted while the daemon was running",
             )
             raise FailedError(what, why=why, hint="restore or mount it, then start the node again") from group
-        errors = list(leaves(group))
+        errors = leaves_of(group)
         for leaf in errors:
             if isinstance(leaf, StartOver):
                 raise leaf from group

@@ -8,11 +8,12 @@ from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 import trio
+from starlette.responses import Response
 
-from daemon.api.asgi import Receive, Response, Scope, Send
 from daemon.documents.problem import BrokenOff
 from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError
+from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.limits import SOON_BYTES_MAX
 from mesh.http.messages import BROKEN_OFF, PeerGone
 from mesh.rpc.failures import sole_error

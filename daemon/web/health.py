@@ -13,9 +13,11 @@ from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, UnavailableError
 
 if TYPE_CHECKING:
-    from daemon.api.asgi import Response, Scope
+    from starlette.responses import Response
+
     from daemon.api.services import Services
     from daemon.documents.system import Health
+    from mesh.http.asgi import Scope
 
 LIVE, READY = "/healthz", "/readyz"
 

@@ -9,11 +9,11 @@ import trio
 
 from consensus.ledger.records import ApiToken
 from daemon.api.access.origins import Origins
-from daemon.api.asgi import Scope
 from daemon.api.services import Services
 from daemon.web.auth import Principal, Throttle, check_alive, granted, offers_token, principal_of_token
 from daemon.web.sign_ins import ACCESS_PREFIX, SignIns, is_browser
 from mesh.errors import RefusedError
+from mesh.http.asgi import Scope
 from mesh.loop.clock import boottime
 
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import MutableMapping
 from typing import Any
 
-from daemon.api.asgi import Request, Response, Send
+from starlette.requests import Request
+from starlette.responses import Response
+
+from mesh.http.asgi import Send
 
 PREFLIGHT_CACHE_S = 600
 

@@ -14,9 +14,9 @@ import socket
 from urllib.parse import urlsplit
 
 import trio
+from starlette.requests import Request
 
 from daemon.api.access.member_origins import MemberOrigins, api_origins, is_local
-from daemon.api.asgi import Request
 from daemon.api.services import Services
 from daemon.config.api_urls import api_origin, named_origins
 from daemon.config.config import is_loopback, split_address

@@ -23,7 +23,6 @@ import trio
 
 from consensus.ledger.records import Assignment
 from daemon.api.apps.app_exec import choose_replica
-from daemon.api.asgi import Receive, Send
 from daemon.api.body import parse
 from daemon.api.operations import schema
 from daemon.api.services import Services
@@ -32,6 +31,7 @@ from daemon.base.clock import deadline_in
 from daemon.web.answers import Allow
 from daemon.web.problems import problem
 from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded, UsageError
+from mesh.http.asgi import Receive, Send
 from mesh.http.messages import PeerGone
 from mesh.link.methods import rebuilt
 from mesh.rpc.failures import leaves_of, sole_error

@@ -6,7 +6,6 @@ import json
 
 import trio
 
-from daemon.api.asgi import Receive, Send
 from daemon.api.operations import Call, Operation, schema
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
@@ -14,6 +13,7 @@ from daemon.documents.system import Event as EventDocument
 from daemon.local.events import Event
 from daemon.web.answers import LINES, Allow, Emit, Lines
 from mesh.errors import ExhaustedError, RefusedError
+from mesh.http.asgi import Receive, Send
 
 EVENTS = schema((), follow="boolean")
 

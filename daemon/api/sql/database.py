@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, MutableMapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from daemon.api.asgi import Receive, Scope, Send
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation, schema
 from daemon.documents.database import DatabaseUrl, QueryResult
@@ -16,6 +15,7 @@ from daemon.sql.csv_lines import csv_line
 from daemon.sql.sql_access import OWNER, socket_url, tcp_url
 from daemon.web.answers import LINES, Content, Lines
 from mesh.errors import UsageError
+from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import PeerGone
 
 if TYPE_CHECKING:

@@ -12,14 +12,13 @@ from collections.abc import Callable
 
 import trio
 
-from daemon.api.asgi import Receive, Scope, Send
 from daemon.config.config import WAIT_VARIABLE, Config
 from daemon.config.home import Home
 from daemon.config.listeners import AddressMissing, trio_listener, unix_listener
 from daemon.local.ready import say
 from daemon.web.problems import problem
 from mesh.errors import HTTP_STATUS, UnavailableError
-from mesh.http.asgi import serve_asgi
+from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 
 RETRY_S = 1.0
 

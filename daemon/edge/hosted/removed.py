@@ -6,12 +6,11 @@ import socket
 
 import trio
 
-from daemon.api.asgi import Receive, Scope, Send
 from daemon.cluster.shutdown import ending_signals
 from daemon.config.config import Config, split_address
 from daemon.config.listeners import trio_listener
 from daemon.local.ready import say
-from mesh.http.asgi import serve_asgi
+from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.transports.address import HEALTH_PATH
 
 

@@ -21,8 +21,10 @@ from mesh.names import NodeId
 from storage.chunks.lazy_store import Shelf
 
 if TYPE_CHECKING:
-    from daemon.api.asgi import Receive, Response, Scope, Send
+    from starlette.responses import Response
+
     from daemon.web.answers import Emit
+    from mesh.http.asgi import Receive, Scope, Send
 
 
 class GuestApi:

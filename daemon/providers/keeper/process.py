@@ -1,4 +1,4 @@
-"""Starts the child process that opens the vault and calls providers. `daemon.providers.keeper.child` lists the messages."""
+"""Starts the child process that opens the vault and calls providers."""
 
 from __future__ import annotations
 

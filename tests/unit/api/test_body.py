@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from starlette.requests import Request
 
 from daemon.api.app import OPERATIONS
-from daemon.api.asgi import Request
 from daemon.api.body import CONTAINERS_MAX, INTEGER_MAX, ITEMS_MAX, check, check_query, parse
 from daemon.api.operations import ARCHIVE, openapi, schema
 from daemon.web.auth import ANONYMOUS, LINK, SCOPES

@@ -4,8 +4,8 @@ import random
 
 import httpx
 import pytest
+from starlette.requests import Request
 
-from daemon.api.asgi import Request
 from daemon.dashboard.page import Page
 from mesh.errors import MissingError
 

@@ -6,8 +6,9 @@ from itertools import pairwise
 import pytest
 import trio
 
-from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks, leaves
+from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks
 from mesh.errors import DamagedError, FencedError
+from mesh.rpc.failures import leaves_of
 
 pytestmark = pytest.mark.autojump
 
@@ -63,4 +64,4 @@ async def test_fencing_and_damage_stop_the_node(error):
         async with running([]) as tasks:
             tasks.start("metrics", lambda: fail(ExceptionGroup("both", [ValueError(), error])))
             await trio.sleep(60)
-    assert list(leaves(raised.value)) == [error]
+    assert leaves_of(raised.value) == [error]

@@ -52,17 +52,3 @@ def test_a_fresh_node_has_not_loaded_s3_public_buckets_or_remotes() -> None:
         "daemon.files.remotes.service",
         "daemon.backup.schedule.service",
     }
-
-
-def test_a_node_does_not_load_asyncio_and_can_still_import_it() -> None:
-    assert "asyncio" not in loaded_by(AT_START)
-    assert "asyncio.tasks" in loaded_by(f"{AT_START}, asyncio")
-
-
-def test_a_library_that_needs_more_of_asyncio_gets_the_real_module() -> None:
-    program = (
-        "from daemon.api.without_asyncio import without_asyncio\n"
-        "with without_asyncio(): from asyncio import run, sleep\n"
-        "print(run(sleep(0, 'real')))"
-    )
-    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True).stdout == "real\n"

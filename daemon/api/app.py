@@ -143,7 +143,7 @@ class Api:
         if scope["type"] == "websocket":
             await self._websocket(scope, receive, send)
         elif health.is_probe(scope):  # a probe may use any Host header
-            await health.respond(scope, health.why_not_ready(self._services))(scope, receive, send)
+            await health.respond(scope, _why_not_ready(self._services))(scope, receive, send)
         elif self.tracer is None:
             await self._respond(scope, receive, send)
         else:
@@ -312,3 +312,11 @@ def _refusal(error: FreecloudError) -> Response:
     if isinstance(error, WrongMethod):
         response.headers["Allow"] = ", ".join(error.allowed)
     return response
+
+
+def _why_not_ready(services: Services) -> str:
+    """Return the reason that a trusted node is not ready, or an empty string."""
+    if services.is_ending():
+        return health.STOPPING
+    is_registered = not services.not_named() and services.identity.node_id in services.ledger.state.members
+    return "" if is_registered else health.REGISTERING

@@ -17,6 +17,7 @@ from daemon.api.services import Services
 from daemon.documents.problem import BrokenOff, Problem
 from daemon.web.answers import CONTENT, JSON, LINES, Content, D, Lines
 from daemon.web.auth import ANONYMOUS, LINK, Principal
+from daemon.web.validation import schema
 from mesh.dataclass import dataclass
 
 YES, NO = ("1", "true"), ("0", "false")
@@ -102,17 +103,6 @@ class Operation(Generic[D]):
     def template(self) -> str:
         """The path as it is told; the router's own says which part may hold slashes."""
         return self.path.replace(":path}", "}")
-
-
-def schema(required: tuple[str, ...] = (), **properties: str) -> dict[str, Any]:
-    """A JSON schema of an object whose properties have these simple types ("string", "integer", "string[]", …)."""
-    described: dict[str, Any] = {}
-    for name, kind in properties.items():
-        if kind.endswith("[]"):
-            described[name] = {"type": "array", "items": {"type": kind[:-2]}}
-        else:
-            described[name] = {"type": kind}
-    return {"type": "object", "properties": described, "required": list(required), "additionalProperties": False}
 
 
 def openapi(operations: tuple[Operation[Any], ...], version: str) -> dict[str, Any]:

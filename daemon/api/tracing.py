@@ -6,7 +6,7 @@ get attributes that say so.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, MutableMapping
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
@@ -14,6 +14,7 @@ import trio
 from daemon.api.files import buckets, objects, shares
 from daemon.api.operations import FAILURE, OPERATION, Operation
 from daemon.api.sql import database
+from daemon.web.metering import Meter
 from mesh.errors import FreecloudError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import PeerGone
@@ -55,24 +56,6 @@ class ApiTracer:
             if OPERATION in scope and self._sampler.sample(trio.current_time(), parent) is not None:
                 _describe(span, scope, meter)
                 self._add_spans([span.finish()])
-
-
-class Meter:
-    """Notes the status and the sizes of both bodies."""
-
-    def __init__(self, receive: Receive, send: Send) -> None:
-        self._receive, self._send = receive, send
-        self.status = self.received_bytes = self.sent_bytes = 0
-
-    async def receive(self) -> MutableMapping[str, Any]:
-        message = await self._receive()
-        self.received_bytes += len(message.get("body", b""))
-        return message
-
-    async def send(self, message: MutableMapping[str, Any]) -> None:
-        self.status = message.get("status", self.status)
-        self.sent_bytes += len(message.get("body", b""))
-        await self._send(message)
 
 
 def _describe(span: OpenSpan, scope: Scope, meter: Meter) -> None:

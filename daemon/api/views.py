@@ -6,91 +6,31 @@ Every observed fact has its age and its source; agreed facts have the ledger's i
 from __future__ import annotations
 
 import re
-from math import inf
 from typing import Literal
 
-import trio
-
-from consensus.ledger.records import Assignment, Member, MemberStatus, ReleaseState
+from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from daemon.api.apps.domains import domain_urls
 from daemon.api.apps.run_views import cron_documents, latest_runs
 from daemon.api.cluster.link_views import link_document
 from daemon.api.cluster.upgrade import reported_level
 from daemon.api.providers.sites import site_documents
 from daemon.api.services import Services
+from daemon.apps.autoscaling.settings import autoscale_settings
+from daemon.apps.replicas import replica_document
 from daemon.base.clock import when
+from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.views import with_names
-from daemon.documents.apps import App, AppSummary, AutoscaleSettings, Health, Release, Replica
-from daemon.documents.nodes import Node, NodeState
+from daemon.documents.apps import App, AppSummary, Release, Replica
+from daemon.documents.nodes import Node
 from daemon.edge.gateway.urls import ordered_urls
-from daemon.edge.sleep.documents import fell_asleep_unhealthy, sleep_document
-from gossip.members import MemberState
-from gossip.record import NodeRecord, ReplicaReport
-from gossip.view import MemberView
-from mesh.dataclass import dataclass
+from daemon.edge.sleep.documents import sleep_document
 from mesh.errors import FreecloudError, MissingError, rebuild
-from mesh.names import NodeId
 from mesh.transports.address import is_url, public_url_of
-from scheduler.manifest.manifest import AppKind, Autoscaling, decode_manifest
+from scheduler.manifest.manifest import AppKind, decode_manifest
 from scheduler.untrusted_output import printable_error
 
 _PROJECT = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
-
-
-@dataclass(frozen=True, slots=True)
-class Observed:
-    """What gossip last heard of a member."""
-
-    state: NodeState
-    record: NodeRecord | None
-    age_s: float | None  # since it was known to be as its record says
-    heard_s: float | None  # since anything of its own arrived here
-    direct: bool  # False: others alone reach it
-
-
-def observed(services: Services, node_id: NodeId) -> Observed:
-    """This member as gossip sees it; this very node is alive and its facts are fresh."""
-    view: MemberView | None = services.views.view().get(node_id)
-    if node_id == services.identity.node_id:
-        return Observed("alive", view.record if view else None, 0.0, 0.0, True)
-    member = services.ledger.state.members.get(node_id)
-    is_untrusted = member is not None and not member.trusted
-    if view is None or (is_untrusted and view.record is None):  # an untrusted node that has not reported
-        silent_s = services.peers.silent_s(node_id)
-        heard_s = None if silent_s == inf else round(silent_s, 3)
-        return Observed(services.sponsoring.state(node_id), None, None, heard_s, True)
-    now = trio.current_time()
-    is_dated = view.record is not None and view.record_heard_at != -inf  # not so if the ledger kept it for a sleeper
-    age_s = round(max(0.0, now - view.record_heard_at), 3) if is_dated else None
-    heard_s = min(max(0.0, now - view.heard_at), services.peers.silent_s(node_id))
-    known_s = None if heard_s == inf else round(heard_s, 3)
-    if is_untrusted and view.state is MemberState.ALIVE:  # it would have sent a change at once
-        age_s = known_s
-    return Observed(view.state.value, view.record, age_s, known_s, not view.is_indirect)
-
-
-def state_of(services: Services, member: Member) -> NodeState:
-    """How a member is, as people are told: what gossip sees, unless the ledger knows more."""
-    if member.status is MemberStatus.REMOVED:
-        return "removed"
-    seen = observed(services, member.node_id).state
-    return "draining" if member.status is MemberStatus.DRAINING and seen == "alive" else seen
-
-
-def find_member(services: Services, name: str) -> Member:
-    """The member of this name or id (or the id's beginning, if that is unique).
-
-    Raises:
-        MissingError: None, or more than one.
-    """
-    members = services.ledger.state.members
-    exact = [member for member in members.values() if name in (member.name, member.node_id)]
-    found = exact or [member for member in members.values() if len(name) >= 4 and member.node_id.startswith(name)]
-    alive = [member for member in found if member.status is not MemberStatus.REMOVED] or found
-    if len(alive) != 1:
-        raise MissingError(f"node {name!r} not found", hint="see `freecloud nodes list`")
-    return alive[0]
 
 
 def by_name(services: Services, error: FreecloudError) -> FreecloudError:
@@ -156,47 +96,6 @@ def node_document(services: Services, member: Member) -> Node:
     }
 
 
-def report_of(services: Services, assignment: Assignment) -> tuple[ReplicaReport | None, float | None]:
-    """What the node that runs this replica says of it, and how old that is."""
-    seen = observed(services, assignment.node)
-    reports = (
-        services.runner.reports()
-        if assignment.node == services.identity.node_id
-        else (seen.record.replicas if seen.record else ())
-    )
-    for report in reports:
-        if (report.replica_id, report.assignment_index) == (assignment.replica_id, assignment.index):
-            return report, seen.age_s
-    return None, seen.age_s
-
-
-def replica_document(services: Services, assignment: Assignment) -> Replica:
-    report, age_s = report_of(services, assignment)
-    member = services.ledger.state.members[assignment.node]
-    seen = observed(services, assignment.node)
-    health: Health = report.health.value if report else "assigned"
-    if seen.state in ("down", "left"):
-        health = "unreachable"
-    is_resting = report is None and services.sleep.is_resting(assignment.node)
-    detail = report.detail if report else f"its node is {services.sleep.status(assignment.node)}" if is_resting else ""
-    if is_resting and fell_asleep_unhealthy(services.ledger.state, assignment):
-        health, is_resting, detail = "unhealthy", False, "it was not healthy when its node fell asleep"
-    return {
-        "id": assignment.replica_id,
-        "release": assignment.release,
-        "node": member.name,
-        "node_id": member.node_id,
-        "zone": member.zone,
-        "health": health,
-        "restarts": report.restarts if report else 0,
-        "asleep": is_resting,
-        "detail": detail,
-        "reason": assignment.reason,
-        "index": assignment.index,
-        "age_s": age_s,
-    }
-
-
 def app_summary(services: Services, name: str) -> AppSummary:
     """One app, for `apps list`.
 
@@ -227,17 +126,6 @@ def app_summary(services: Services, name: str) -> AppSummary:
         "holders": holders,
         "debts": debts,
         "warnings": debts,
-    }
-
-
-def autoscale_settings(settings: Autoscaling) -> AutoscaleSettings:
-    return {
-        "min": settings.min,
-        "max": settings.max,
-        "requests": settings.requests or None,
-        "cpu_percent": settings.cpu_percent or None,
-        "memory_percent": settings.memory_percent or None,
-        "cooldown_s": settings.cooldown_s,
     }
 
 
@@ -299,9 +187,3 @@ def app_urls(services: Services, name: str) -> list[str]:
     return ordered_urls(
         state, name, domain_urls(services, name), local, is_gateway=bool(services.config.network.public_url)
     )
-
-
-def living_in(services: Services) -> set[NodeId]:
-    """The members that answer, as far as this node can tell."""
-    members = services.ledger.state.active_members()
-    return {node_id for node_id in members if observed(services, node_id).state in ("alive", "suspect")}

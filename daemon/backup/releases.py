@@ -9,14 +9,13 @@ from typing import Any
 from consensus.ledger.ledger_runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
-from daemon.api.body import check
-from daemon.api.operations import schema
 from daemon.api.services import Services
-from daemon.api.views import observed
 from daemon.backup.target import commit
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import observed
 from daemon.files.s3.management import ensure_bucket
+from daemon.web.validation import check, schema
 from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch

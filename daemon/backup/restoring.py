@@ -16,13 +16,9 @@ from consensus.ledger.ledger_entries import NO_SECRET, PutApiToken, PutSecret
 from consensus.ledger.ledger_sites import PutSite, SiteRecord, for_sites
 from consensus.ledger.ledger_vault import RestoreVault, for_vault
 from consensus.ledger.records import ApiToken
-from daemon.api.backup.backup import MARKER
-from daemon.api.body import check, parse
-from daemon.api.operations import schema
-from daemon.api.providers.vault import verified_entry
 from daemon.api.services import Services
 from daemon.apps.domains.ownership import node_records, wildcard_suffixes
-from daemon.backup import releases
+from daemon.backup import MARKER, releases
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.backup.target import commit, listed
 from daemon.cluster.leader_wait import change_deadline
@@ -31,8 +27,10 @@ from daemon.files.remotes.records import RemoteRecord, change_records
 from daemon.files.s3.management import has_bucket
 from daemon.monitoring.export.service import RECORD as DESTINATIONS
 from daemon.providers.keeper.notices import restored_login
+from daemon.providers.vault_entries import verified_entry
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql import attaching
+from daemon.web.validation import check, parse, schema
 from mesh.errors import ConflictError, FreecloudError, UpgradeNeeded, UsageError
 from query.attached.address import parse_url
 from scheduler.providers.remote_entries import remote_of, restored_prefix

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from daemon.api.backup.backup import MARKER
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
+from daemon.backup import MARKER
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.files.remotes.service import RECORD as REMOTES
 from daemon.files.s3.keys import USER_KEY

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
-from daemon.api.backup.backup import MARKER
 from daemon.api.services import Services
+from daemon.backup import MARKER
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
 from daemon.files.remotes.records import read_records

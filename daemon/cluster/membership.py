@@ -13,12 +13,17 @@ from pathlib import Path
 
 from consensus.ledger.records import BootMark, KeyGeneration, Member
 from daemon.config.home import Home, write_atomically
-from daemon.edge.sleep import SLEEPS_LABEL
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, ProtocolError, RefusedError
 from mesh.names import MeshId, NodeId
 from mesh.security.trust import TrustedPeer
 from mesh.versioned import Codec, Limits
+
+LIED = "lied"
+"""The label of a guest that gave wrong proofs: the day. It stays when somebody takes the guest back."""
+
+SLEEPS_LABEL = ("sleeps", "true")
+"""Tells a starting node which members not to dial before its ledger is up to date."""
 
 WELCOME = Codec(Limits(total_bytes_max=16 * 1024 * 1024, bytes_max=1024 * 1024))
 

@@ -21,14 +21,13 @@ from typing import Any
 
 import trio
 
-from daemon.api.body import check
-from daemon.api.operations import schema
 from daemon.api.services import Services
 from daemon.api.streams import Streams
 from daemon.dashboard.live_outbox import Message, Outbox
 from daemon.dashboard.live_subscriptions import MakeCall, Subscriptions
 from daemon.web.auth import Principal
 from daemon.web.problems import problem
+from daemon.web.validation import check, schema
 from mesh.errors import ExhaustedError, FreecloudError, UsageError
 from mesh.http.asgi import Receive, Send
 from mesh.http.messages import PeerGone

@@ -10,8 +10,7 @@ import trio
 from starlette.requests import Request
 
 from daemon.api.apps.app_logs import check_log_names, line_count
-from daemon.api.body import check
-from daemon.api.operations import Call, schema
+from daemon.api.operations import Call
 from daemon.api.services import Services
 from daemon.dashboard.live_events import follow_events
 from daemon.dashboard.live_logs import follow_logs
@@ -21,6 +20,7 @@ from daemon.documents.metrics import Metrics
 from daemon.monitoring.metrics.cluster import watch
 from daemon.monitoring.metrics.query import Query, parse_query
 from daemon.web.auth import Principal
+from daemon.web.validation import check, schema
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UsageError
 from mesh.rpc.failures import sole_error

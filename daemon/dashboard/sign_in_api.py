@@ -11,14 +11,15 @@ import trio
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import ApiToken
 from daemon.api.access.tokens import revoke, token_document
-from daemon.api.body import json_of, parse
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.dashboard.browser_keys import browser_name, check_signature, hex_field, key_hash
 from daemon.documents.credentials import AccessToken, SignInLink, SignInNonce, Token, TokenRevoked
 from daemon.web.auth import ANONYMOUS, SCOPES
 from daemon.web.sign_ins import ACCESS_LIFE_S, CODE_LIFE_S, ID_PREFIX, NEW_LINK, Temporary, is_browser
+from daemon.web.validation import parse, schema
 from mesh.errors import (
     DeadlineError,
     ExhaustedError,

@@ -363,7 +363,16 @@ class Serving:
 
     def _make_metrics(self) -> Recorder:
         mesh = self._mesh
-        collector = Collector(mesh.home, mesh.ledger, self._runner, self._ingress, self._database, self._filing)
+        collector = Collector(
+            mesh.home,
+            mesh.ledger,
+            self._runner,
+            self._ingress,
+            self._database,
+            self._filing.files,
+            self._filing.debts,
+            self._filing.chunks,
+        )
         return Recorder(collector, mesh.home.metrics, mesh.server, mesh.events.add)
 
     def _make_voices(self) -> None:

@@ -14,6 +14,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
 from daemon.base.changes import Pulse
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.membership import LIED
 from daemon.cluster.views import with_names
 from daemon.cluster.voters_clock import VotersClock
 from daemon.config.home import Home, KeptNames
@@ -58,8 +59,6 @@ from storage.replication.replicator import Copies
 from storage.replication.throttle import Throttle
 
 PROPOSE_S = 10.0
-LIED = "lied"
-"""The label of a guest that gave wrong proofs: the day. It stays when somebody takes the guest back."""
 
 HERE = (MemberState.ALIVE, MemberState.SUSPECT)
 

@@ -15,7 +15,6 @@ from mesh.errors import FreecloudError, UnavailableError
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from daemon.api.services import Services
     from daemon.documents.system import Health
     from mesh.http.asgi import Scope
 
@@ -29,14 +28,6 @@ UNLINKED = "no trusted node is connected to it"
 
 def is_probe(scope: Scope) -> bool:
     return scope["path"] in (LIVE, READY) and scope.get("method") in ("GET", "HEAD")
-
-
-def why_not_ready(services: Services) -> str:
-    """Return the reason that a trusted node is not ready, or an empty string."""
-    if services.is_ending():
-        return STOPPING
-    is_registered = not services.not_named() and services.identity.node_id in services.ledger.state.members
-    return "" if is_registered else REGISTERING
 
 
 def respond(scope: Scope, not_ready: str) -> Response:

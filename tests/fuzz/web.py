@@ -12,8 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from daemon.api.body import CONTAINERS_MAX, parse
-from daemon.api.operations import schema
+from daemon.web.validation import CONTAINERS_MAX, parse, schema
 from mesh.errors import FreecloudError
 from mesh.http.head import parse_request_head
 from mesh.http.http1 import RequestReader, ResponseReader

@@ -7,12 +7,13 @@ from collections.abc import Mapping
 from consensus.ledger.ledger_entries import PutApiToken, RevokeApiToken
 from consensus.ledger.records import ApiToken
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.credentials import NewToken, Token, TokenRevoked, Tokens
 from daemon.web.auth import SCOPES, make_token
 from daemon.web.sign_ins import is_browser
+from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
 
 LIFE_MS_MAX = 10 * 366 * 24 * 3600 * 1000

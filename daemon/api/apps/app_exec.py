@@ -7,12 +7,15 @@ from typing import Any
 
 from consensus.ledger.records import Assignment
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_document, by_name, observed, report_of
+from daemon.api.views import app_document, by_name
+from daemon.apps.replicas import report_of
 from daemon.base.clock import deadline_in
+from daemon.cluster.member_status import observed
 from daemon.documents.apps import ExecLine
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from gossip.record import ReplicaHealth
 from mesh.errors import FreecloudError, MissingError, UsageError
 from mesh.names import NodeId

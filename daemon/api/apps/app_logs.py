@@ -9,12 +9,14 @@ from collections.abc import Collection, Sequence
 import trio
 
 from consensus.ledger.records import Assignment
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import by_name, observed
+from daemon.api.views import by_name
 from daemon.base.clock import deadline_in, wall_ms, when
+from daemon.cluster.member_status import observed
 from daemon.documents.apps import LogLine as LogLineDocument
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
 from scheduler.runtimes.logs import escape_controls, first_note

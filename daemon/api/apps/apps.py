@@ -8,7 +8,7 @@ from daemon.api.apps.restarts import follow_restart
 from daemon.api.apps.run_views import run_documents
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.body import json_of
-from daemon.api.operations import ARCHIVE, Call, Operation, schema
+from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.api.providers.sites import site_documents
 from daemon.api.views import app_document, app_summary
 from daemon.cluster.leader_wait import change_deadline
@@ -27,6 +27,7 @@ from daemon.documents.apps import (
 )
 from daemon.secrets.app_secrets import remove_app_secrets
 from daemon.web.answers import LINES, Lines
+from daemon.web.validation import schema
 from scheduler.manifest.manifest import bucket_secret
 from scheduler.service import parse_manifest
 

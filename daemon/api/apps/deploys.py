@@ -14,17 +14,20 @@ from daemon.api.apps.deploy_logs import SEARCHED_LINES, OutputRelay, error_line,
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_document, observed, replica_document, report_of
+from daemon.api.views import app_document
+from daemon.apps.replicas import replica_document, report_of
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import observed
 from daemon.documents.apps import (
     DeployLine,
     Outcome,
 )
 from daemon.edge.gateway.urls import exposure_warnings
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY

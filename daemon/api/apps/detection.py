@@ -7,9 +7,9 @@ from functools import partial
 import trio
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.detection import Detection
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import schema, strings_of
 from mesh.errors import ExhaustedError
 from scheduler.bundles.archive import ENTRIES_MAX
 

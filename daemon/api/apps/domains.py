@@ -7,13 +7,14 @@ from collections.abc import Mapping
 from consensus.ledger.ledger_domains import DOMAINS_MAX, AddDomain, DropDomain, RetryOrder, for_domains
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.apps.domains.ownership import custom_domains, listed_domains, public_names, serves_http
 from daemon.apps.domains.renewal import CERTIFICATES_MAX, Issued, cure
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.domains import Certificate, Domain, DomainRemoved, Domains, DomainSource
+from daemon.web.validation import schema
 from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError
 from scheduler.manifest.domain_names import normalize_domain
 from scheduler.manifest.manifest import APPS_LEVEL, Manifest

@@ -23,13 +23,12 @@ import trio
 
 from consensus.ledger.records import Assignment
 from daemon.api.apps.app_exec import choose_replica
-from daemon.api.body import parse
-from daemon.api.operations import schema
 from daemon.api.services import Services
 from daemon.api.views import by_name
 from daemon.base.clock import deadline_in
 from daemon.web.answers import Allow
 from daemon.web.problems import problem
+from daemon.web.validation import parse, schema
 from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded, UsageError
 from mesh.http.asgi import Receive, Send
 from mesh.http.messages import PeerGone

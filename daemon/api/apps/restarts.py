@@ -5,8 +5,9 @@ from __future__ import annotations
 import trio
 
 from daemon.api.services import Services
-from daemon.api.views import observed, replica_document, report_of
+from daemon.apps.replicas import replica_document, report_of
 from daemon.base.clock import deadline_in
+from daemon.cluster.member_status import observed
 from daemon.documents.apps import Replica, RestartLine
 from daemon.web.answers import Emit
 from mesh.errors import MissingError

@@ -7,7 +7,7 @@ import re
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
 from consensus.ledger.records import SecretRecord
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.leader_wait import change_deadline
@@ -15,7 +15,7 @@ from daemon.documents.credentials import AppSecretsChanged, SecretChanged, Secre
 from daemon.secrets.app_secrets import AppSecrets, Variables
 from daemon.secrets.keys import DATA, seal_secret
 from daemon.secrets.sealed_secrets import SealedSecrets
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import schema, strings_of
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
 from scheduler.manifest.app_secrets import PENDING_LEVEL
 from scheduler.manifest.manifest import APPS_LEVEL, BUCKET_VARIABLES, Manifest, decode_manifest

@@ -10,16 +10,15 @@ from contextlib import aclosing
 
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
+from daemon.backup import MARKER
 from daemon.base.clock import deadline_in
 from daemon.documents.apps import Bundle
 from daemon.documents.backup import BackupRecord, RecordRestored, RestoreTarget
 from daemon.web.answers import CONTENT, LINES, Content, Emit, Give, Lines
 from daemon.web.auth import OWNER
+from daemon.web.validation import schema
 from mesh.errors import RefusedError
-
-MARKER = "backup:restore"
-"""The hidden secret that holds the archive's id and its finished sections while a restore is unfinished."""
 
 FETCH_S = 600.0
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.backup_schedule import BackupScheduleState as State
 from daemon.web.auth import OWNER
+from daemon.web.validation import schema
 from mesh.errors import RefusedError
 
 SET = schema(

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
-from daemon.api.views import find_member
+from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import find_member
 from daemon.documents.hosted import HostedVariables
 from daemon.edge.hosted import MEMBERS
+from daemon.web.validation import schema
 from mesh.errors import UnavailableError, UsageError
 from mesh.security.validation import labels_of
 from mesh.transports.address import public_url_of

@@ -18,14 +18,15 @@ from daemon.api.body import json_of
 from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.cluster.nodes import change_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import find_member, living_in, observed
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import find_member, living_in, observed
 from daemon.documents.nodes import NodeDraining, NodeLeaving, NodeRemoved
 from daemon.edge.hosted.notices import removal_notices
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import DeadlineError, RefusedError, UnavailableError
 from mesh.names import NodeId
 from mesh.transports.address import is_url

@@ -9,12 +9,13 @@ import trio
 
 from consensus.ledger.records import Member
 from daemon.api.cluster.link_views import as_paths, link_document, merge_reports, unused_transports
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import find_member, living_in, observed
 from daemon.base.clock import deadline_in
+from daemon.cluster.member_status import find_member, living_in, observed
 from daemon.documents.nodes import Links, NodeLink, UnusedTransport
 from daemon.version import FEATURE_LEVEL
+from daemon.web.validation import schema
 from mesh.errors import FreecloudError, UnreachableError
 from mesh.names import NodeId
 from mesh.peers.link_report import LINKS_LEVEL, LIST_LINKS, LIST_PATHS, PATHS_LEVEL, ListLinks, ListPaths, PathReport

@@ -7,13 +7,15 @@ from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster import links
 from daemon.api.cluster.upgrade import upgrade_document
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import by_name, find_member, node_document, replica_document, state_of
+from daemon.api.views import by_name, node_document
+from daemon.apps.replicas import replica_document
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.discovery.address_book import address_as_typed
 from daemon.cluster.invites import check_invite, make_invite
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import find_member, state_of
 from daemon.config.reachability import invite_notices
 from daemon.documents.nodes import (
     Invite,
@@ -26,6 +28,7 @@ from daemon.documents.nodes import (
     Observation,
 )
 from daemon.edge.hosted import MEMBERS
+from daemon.web.validation import schema
 from gossip.messages import StreamProbe
 from gossip.service import STREAM_PROBE
 from mesh.errors import FreecloudError, UsageError

@@ -15,11 +15,12 @@ from consensus.groups.recovery import Remains
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
 from daemon.documents.recovery import Recovered, RecoveryPlan
 from daemon.documents.recovery import Survivor as SurvivorDocument
+from daemon.web.validation import schema
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 

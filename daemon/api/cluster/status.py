@@ -15,14 +15,15 @@ from daemon.api.backup.backup import restore_warnings
 from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import app_summary, living_in, observed, state_of
+from daemon.api.views import app_summary
 from daemon.cluster.discovery.address_book import has_moved
+from daemon.cluster.member_status import living_in, observed, state_of
+from daemon.cluster.membership import LIED
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
 from daemon.edge.hosted.notices import hosted_warnings
 from daemon.edge.sleep.documents import sleep_warnings
-from daemon.startup.storage_wiring import LIED
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.names import NodeId
 from query.store.entries import PART as SQL_PART

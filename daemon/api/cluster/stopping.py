@@ -13,8 +13,8 @@ from consensus.ledger.records import MemberStatus
 from consensus.ledger.voters import STOPS_LEVEL, VOTERS_KEPT, is_eligible, is_stopping, may_keep_vote
 from consensus.raft.quorum import is_quorum
 from daemon.api.services import Services
-from daemon.api.views import living_in
 from daemon.base.clock import deadline_in
+from daemon.cluster.member_status import living_in
 from mesh.errors import DeadlineError
 from mesh.names import NodeId
 

@@ -8,14 +8,15 @@ from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_moved
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import observed
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
+from daemon.cluster.member_status import observed
 from daemon.cluster.rejoin import forget_drained, note_drained
 from daemon.documents.system import Job, Jobs, StopLine
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import DeadlineError, FreecloudError
 
 STOP = schema((), drain="boolean")

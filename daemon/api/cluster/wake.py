@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from consensus.ledger.ledger_sleep import SLEEP_LEVEL
 from daemon.api.operations import Call, Operation
-from daemon.api.views import find_member, node_document
+from daemon.api.views import node_document
+from daemon.cluster.member_status import find_member
 from daemon.documents.nodes import Node
 from mesh.errors import UpgradeNeeded, UsageError
 

@@ -10,10 +10,10 @@ from typing import Any
 from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger.ledger_state import LedgerState
 from consensus.proposals.refusal_texts import plain
-from daemon.api.body import check, json_of
+from daemon.api.body import json_of
 from daemon.api.cluster.groups import group_states
 from daemon.api.files import objects
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import (
@@ -24,6 +24,7 @@ from daemon.documents.files import (
     ObjectPage,
     Rekeying,
 )
+from daemon.web.validation import check, schema
 from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
 from storage.index.index_entries import Expiry

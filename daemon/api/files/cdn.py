@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.cdn import BucketCdn, PublicBucket, PublicBuckets, PurgeResult
+from daemon.web.validation import schema
 
 PUBLISH = schema((), website="boolean", cache_s="integer")
 SET_CDN = schema(

@@ -14,8 +14,8 @@ from consensus.ledger.records import Member
 from consensus.proposals.refusal_texts import plain
 from daemon.api.operations import Call
 from daemon.api.services import Services
-from daemon.api.views import observed
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import observed
 from daemon.config.api_urls import s3_origin
 from daemon.documents.cdn import BucketCdn, PurgeCounts, PurgeResult
 from daemon.files.cdn.purger import Lane

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
-from daemon.api.views import observed
+from daemon.cluster.member_status import observed
 from daemon.documents.files import FilesChecked
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import UsageError
 from storage.index.index_rules import version_name
 from storage.maintenance.audit import Count

@@ -6,10 +6,9 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from urllib.parse import unquote_to_bytes
 
-from consensus.layout.table import COPIES
 from daemon.api.files.digests import checked, digests_of
 from daemon.api.files.disposition import attachment
-from daemon.api.operations import ARCHIVE, Call, Operation, schema
+from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
@@ -17,8 +16,10 @@ from daemon.documents.files import (
     ObjectRemoved,
 )
 from daemon.documents.files import StoredObject as ObjectDocument
+from daemon.files.capacity import check_room
 from daemon.web.answers import CONTENT, Content
-from mesh.errors import ExhaustedError, UsageError
+from daemon.web.validation import schema
+from mesh.errors import UsageError
 from storage.index.index_entries import SetMetadata, StoredObject
 from storage.index.index_rules import S3_INDEX_LEVEL
 from storage.objects.conditions import (
@@ -29,7 +30,6 @@ from storage.objects.conditions import (
 )
 from storage.objects.incoming import Upload
 from storage.objects.metadata import STANDARD_FIELDS, USER_PREFIX, metadata_in, visible_fields
-from storage.replication.capacity import MIB
 
 PLACE = b"/v1/buckets/"
 OBJECT = "/v1/buckets/{bucket}/{key:path}"
@@ -37,9 +37,6 @@ OBJECT = "/v1/buckets/{bucket}/{key:path}"
 
 VERSION = schema((), version="string")
 READ = schema((), version="string", download="boolean")
-
-LARGE_BYTES = 1 << 30
-"""Smaller uploads skip the check for room, because the nodes' reports of free space are minutes old."""
 
 
 def place_of(call: Call) -> tuple[str, str]:
@@ -124,24 +121,6 @@ async def change_object(call: Call) -> ObjectDocument:
     change = SetMetadata(bucket, key, old.etag, old.content_type, new.fields, in_place=True)
     await files.change(bucket, change, change_deadline(call.services))
     return with_metadata(new)
-
-
-async def check_room(services: Services, announced_bytes: int) -> None:
-    """Raise ExhaustedError if there cannot be room for as much: its sender would find out after days."""
-    offers = services.ledger.state.layout.offers
-    if announced_bytes < LARGE_BYTES or not offers:
-        return
-    await services.files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
-    all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
-    # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
-    held_bytes = sum(bucket.size_bytes for bucket in services.files.indexes.buckets_at_hand())
-    if (mine := offers.get(services.identity.node_id)) is not None:
-        held_bytes = min(held_bytes, all_bytes * services.chunks.statistics().stored_bytes // (mine.weight * MIB))
-    room_bytes = max(0, all_bytes - held_bytes)
-    if announced_bytes > room_bytes:
-        what = f"not enough space for {announced_bytes >> 30} GiB"
-        why = f"the nodes have {room_bytes >> 30} GiB free in total"
-        raise ExhaustedError(what, why=why, hint="add a node with more disk space", code="limit.room")
 
 
 async def _body_of(call: Call) -> AsyncIterator[bytes]:

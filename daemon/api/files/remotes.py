@@ -6,8 +6,9 @@ No route takes a credential: the client tests it, and stores it in the vault bef
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.remotes import RemoteRemoved, Remotes, RemoteSettings
+from daemon.web.validation import schema
 
 ADD = schema(
     ("name", "kind", "settings", "cap_bytes"),

@@ -6,8 +6,9 @@ Creating a key needs the scope `admin`, because the key would outlive the expiry
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.s3 import NewS3Key, S3Endpoint, S3KeyRemoved, S3Keys
+from daemon.web.validation import schema
 
 CREATE = schema((), name="string", buckets="string[]", all_buckets="boolean", read_only="boolean")
 

@@ -8,12 +8,13 @@ from urllib.parse import quote
 from daemon.api.access.tokens import LIFE_MS_MAX
 from daemon.api.body import json_of
 from daemon.api.files.objects import contents
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.config.api_urls import api_origin
 from daemon.documents.files import Share, StoredObject
 from daemon.web.answers import CONTENT, Content
 from daemon.web.auth import LINK
+from daemon.web.validation import schema
 from mesh.errors import RefusedError, UnavailableError, UsageError
 
 LINKS = "/v1/shared/"

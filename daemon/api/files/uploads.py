@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from daemon.api.files.buckets import limit_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.uploads import UploadAborted, UploadPage
+from daemon.web.validation import schema
 
 PLACE = "/v1/uploads/{bucket}"
 

@@ -13,12 +13,12 @@ from typing import Any
 
 import trio
 
-from daemon.api.body import parse
 from daemon.api.files.buckets import limit_of
-from daemon.api.files.objects import check_room
-from daemon.api.operations import Call, schema
+from daemon.api.operations import Call
 from daemon.cluster.leader_wait import CHANGE_S, change_deadline
 from daemon.documents.files import ExportedVersion, ExportPage, VersionImported
+from daemon.files.capacity import check_room
+from daemon.web.validation import parse, schema
 from mesh.errors import FreecloudError, UsageError
 from storage.chunks.chunks import Plain
 from storage.index.content import WITHIN_BYTES_MAX

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from daemon.api.body import json_of
 from daemon.api.files.buckets import limit_of
-from daemon.api.operations import ARCHIVE, Call, Operation, schema
+from daemon.api.operations import ARCHIVE, Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.files import ExportPage, ObjectRestored, ObjectVersion, VersionImported, VersionPage
+from daemon.web.validation import schema
 from storage.index.index_entries import StoredObject, Version
 from storage.index.index_rules import version_name
 from storage.objects.conditions import refuse_conditions

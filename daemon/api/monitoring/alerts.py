@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.alerts import Alerts
+from daemon.web.validation import schema
 
 
 async def list_alerts(call: Call) -> Alerts:

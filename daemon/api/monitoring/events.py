@@ -6,12 +6,13 @@ import json
 
 import trio
 
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
 from daemon.documents.system import Event as EventDocument
 from daemon.local.events import Event
 from daemon.web.answers import LINES, Allow, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import ExhaustedError, RefusedError
 from mesh.http.asgi import Receive, Send
 

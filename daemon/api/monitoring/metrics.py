@@ -6,9 +6,10 @@ import importlib
 
 import trio
 
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.metrics import Metrics
 from daemon.web.answers import Content
+from daemon.web.validation import schema
 from mesh.errors import UsageError
 
 PLAIN_TEXT = "text/plain"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.telemetry import DestinationChanged, Destinations, ExportTests
+from daemon.web.validation import schema
 
 ADD = schema(
     ("kind", "url"),

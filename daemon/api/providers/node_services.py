@@ -18,12 +18,13 @@ from consensus.ledger.ledger_services import (
 )
 from consensus.ledger.records import MemberStatus
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.hosted import NodeService, NodeServices, ServiceLock, ServiceReserved
 from daemon.web.answers import LINES, Emit, Lines
+from daemon.web.validation import schema
 from mesh.errors import ConflictError, MissingError, UsageError
 from mesh.names import NodeId
 from mesh.security.validation import labels_of

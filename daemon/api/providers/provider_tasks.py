@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.provider_tasks import ProviderTask, ProviderTasks
+from daemon.web.validation import schema
 
 TEXTS = ("action", "provider", "name", "image", "repo", "ref", "region", "plan", "zone", "accept_cost")
 START = schema(("action",), **dict.fromkeys(TEXTS, "string"), labels="string[]", keeper="boolean")

@@ -5,10 +5,11 @@ from __future__ import annotations
 from consensus.ledger.ledger_sites import SITES_LEVEL, PutSite, RemoveSite, SiteRecord, for_sites, invalid_field
 from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.base.clock import when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import Site, SiteRecorded, Sites
+from daemon.web.validation import schema
 from mesh.errors import MissingError, UpgradeNeeded, UsageError
 
 PUT = schema(

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 from consensus.ledger import ledger_vault
 from consensus.ledger.ledger_vault import VAULT_LEVEL, DeleteEntry, PutEntry, ReplaceVault, for_vault
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.vault import VaultEntry, VaultEntryRemoved, VaultKey, VaultLock, VaultStatus
+from daemon.providers.vault_entries import verified_entry
 from daemon.web.auth import OWNER
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import decode_base64, schema, strings_of
 from mesh.errors import DamagedError, MissingError, RefusedError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ async def replace_vault(call: Call) -> VaultStatus:
     from scheduler.providers.vault.keys import read_header
 
     body = await json_of(call, REPLACE)
-    encoded = _decoded(body["header"], "header")
+    encoded = decode_base64(body["header"], "header")
     try:
         header = read_header(encoded)
     except DamagedError as error:
@@ -72,7 +73,7 @@ async def delete_entry(call: Call) -> VaultEntryRemoved:
 async def unlock(call: Call) -> VaultLock:
     from scheduler.providers.vault.keys import check_key
 
-    key = _decoded((await json_of(call, UNLOCK))["key"], "key")
+    key = decode_base64((await json_of(call, UNLOCK))["key"], "key")
     check_key(await _header(call.services), key)
     call.services.vault_key.lend(key, "" if call.principal is OWNER else call.principal.name)
     return _lock(call.services)
@@ -99,21 +100,6 @@ async def _header(services: Services) -> Header:
     if not services.ledger.state.vault.header:
         raise MissingError("this mesh has no vault", hint="run `freecloud vault init`", code="vault.missing")
     return read_header(services.ledger.state.vault.header)
-
-
-def verified_entry(header: Header, name: str, text: str) -> ledger_vault.VaultEntry:
-    """Check an entry's signatures, so that a faulty client cannot replace a credential with unreadable bytes."""
-    from scheduler.providers.vault.keys import verify_entry
-    from scheduler.providers.vault.layout import parse_entry
-
-    encrypted = _decoded(text, "encrypted")
-    try:
-        entry = parse_entry(encrypted, name)
-        verify_entry(header, entry)
-    except DamagedError as error:
-        raise UsageError(f"invalid vault entry {name[:40]!r}", why=error.why, code="vault.invalid") from error
-    metadata = entry.revision, entry.grant.revision, entry.kind, entry.rotation, entry.issued_ms, entry.exposed
-    return ledger_vault.VaultEntry(name, *metadata, entry.keeper_ids, encrypted)
 
 
 async def _propose(services: Services, change: ReplaceVault | PutEntry | DeleteEntry) -> None:
@@ -187,13 +173,6 @@ def _number(call: Call, name: str) -> int:
 
 def _encoded(content: bytes) -> str:
     return base64.b64encode(content).decode()
-
-
-def _decoded(text: str, field: str) -> bytes:
-    try:
-        return base64.b64decode(text, validate=True)
-    except ValueError:
-        raise UsageError(f"field {field!r} is not valid base64") from None
 
 
 VAULT, ENTRY = "/v1/vault", "/v1/vault/entries/{name}"

@@ -9,11 +9,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.database import DatabaseUrl, QueryResult
 from daemon.sql.csv_lines import csv_line
 from daemon.sql.sql_access import OWNER, socket_url, tcp_url
 from daemon.web.answers import LINES, Content, Lines
+from daemon.web.validation import schema
 from mesh.errors import UsageError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import PeerGone

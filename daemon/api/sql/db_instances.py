@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.documents.db_instances import DbInstances, InstanceAttached, InstanceDetached
+from daemon.web.validation import schema
 from mesh.errors import UsageError
 
 ATTACH = schema(

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from daemon.api.body import json_of
-from daemon.api.operations import Call, Operation, schema
+from daemon.api.operations import Call, Operation
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.shards import HolderState, Shard, ShardHolder, ShardPinned, Shards, ShardsForgotten, ShardState
+from daemon.web.validation import schema
 from mesh.errors import UsageError
 
 if TYPE_CHECKING:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from daemon.api.services import Services
-from daemon.api.views import autoscale_settings
 from daemon.apps.autoscaling.messages import ReadStatus, StatusReply, call_leader
+from daemon.apps.autoscaling.settings import autoscale_settings
 from daemon.base.clock import when
 from daemon.documents.apps import AppReasons, Autoscaler
 from mesh.errors import FreecloudError

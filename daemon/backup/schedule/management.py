@@ -10,7 +10,6 @@ from typing import Any
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import MemberStatus
 from daemon.api.services import Services
-from daemon.api.views import find_member
 from daemon.backup.schedule.process import CHECK_S, check_destination
 from daemon.backup.schedule.records import Record, Schedule
 from daemon.backup.schedule.runner import node_name
@@ -19,8 +18,9 @@ from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import begun
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.member_status import find_member
 from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import strings_of
 from mesh.errors import FreecloudError, MissingError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.manifest.schedule import normalize_schedule

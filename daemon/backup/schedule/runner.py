@@ -9,13 +9,13 @@ import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
 from daemon.api.services import Services
-from daemon.api.views import living_in
 from daemon.backup.schedule import process
 from daemon.backup.schedule.records import Failure, Record, Run, Success
 from daemon.backup.schedule.service import INCOMPLETE, RECORD
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished, is_overdue
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.member_status import living_in
 from mesh.errors import FreecloudError
 
 RETRY_S = 3.0

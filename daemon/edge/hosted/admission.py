@@ -10,6 +10,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_hosted import HOSTED_LEVEL, LISTED_MAX, AdmitHosted, for_hosted
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, HostedNode, Labels, Member, MemberStatus
+from daemon.cluster.membership import SLEEPS_LABEL
 from daemon.edge.hosted import IDENTITY, MEMBERS
 from daemon.edge.hosted.variables import (
     MESH_PREFIX_CHARS,
@@ -19,7 +20,6 @@ from daemon.edge.hosted.variables import (
     MemberList,
     encode_variable,
 )
-from daemon.edge.sleep import SLEEPS_LABEL
 from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, OutcomeUnknown, UpgradeNeeded
 from mesh.link.clones import ANY_START

@@ -2,6 +2,3 @@
 
 WAKE_LINE = "this node is awake and waits for a trusted node to connect"
 """Logged by a hosted node that needs a link. Keepers of every version search the provider's log for this text."""
-
-SLEEPS_LABEL = ("sleeps", "true")
-"""Tells a starting node which members not to dial before its ledger is up to date."""

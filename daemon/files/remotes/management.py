@@ -13,7 +13,7 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.remotes import RemoteRemoved, RemoteSettings
 from daemon.files.remotes.records import Records, RemoteRecord, change_records, read_records
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import strings_of
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UpgradeNeeded, UsageError
 from scheduler.providers.remote_entries import entry_of
 from storage.backends.settings import check_settings

@@ -16,7 +16,7 @@ import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
 from daemon.api.services import Services
-from daemon.api.views import observed
+from daemon.cluster.member_status import observed
 from daemon.documents.remotes import Remote, RemoteProgress
 from daemon.files.remotes.process import RemoteProcess
 from daemon.files.remotes.progress import progress_of, without_keeper

@@ -6,9 +6,9 @@ import random
 import time
 from functools import partial
 
-from daemon.api.files.objects import check_room
 from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
+from daemon.files.capacity import check_room
 from daemon.files.s3.keys import KeyLookup, KeyStore
 from daemon.web.failures import NAMES_FILES
 from mesh.http.asgi import Receive, Scope, Send

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from daemon.api.tracing import Meter
+from daemon.web.metering import Meter
 from mesh.http.asgi import Application, Receive, Scope, Send
 from mesh.http.messages import PeerGone
 from mesh.tracing.context import context_of

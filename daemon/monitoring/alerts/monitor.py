@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_alerts import AlertRecord, for_alerts
-from daemon.api.views import living_in
 from daemon.base.clock import wall_ms
+from daemon.cluster.member_status import living_in
 from daemon.monitoring.alerts.alerter import LOOK_S_MAX, Alerter, Send, Situation, look_every_s
 from daemon.monitoring.alerts.observer import Observer
 from daemon.monitoring.export.items import Notice

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.records import Member
-from daemon.api.views import observed, replica_document
+from daemon.apps.replicas import replica_document
+from daemon.cluster.member_status import observed
 from daemon.monitoring.alerts import rules
 from daemon.monitoring.alerts.error_rates import ErrorRates
 from daemon.monitoring.alerts.findings import DISK_FULL, HIGH_5XX, MISSING_COPIES, Observation

@@ -20,7 +20,7 @@ from daemon.monitoring.export.reports import gather, try_destination
 from daemon.monitoring.export.service import ReportRequest
 from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.export.store import Destinations, DestinationStore
-from daemon.web.string_maps import strings_of
+from daemon.web.validation import strings_of
 from mesh.errors import ConflictError, ExhaustedError, FailedError, MissingError, UpgradeNeeded, UsageError
 
 TELEMETRY_LEVEL = 18

@@ -11,8 +11,8 @@ import trio
 
 from consensus.ledger.records import Member
 from daemon.api.services import Services
-from daemon.api.views import observed
 from daemon.base.clock import when
+from daemon.cluster.member_status import observed
 from daemon.documents.telemetry import ExportCounts, ExportTest
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.exporter import Exporter

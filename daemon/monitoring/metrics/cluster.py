@@ -14,7 +14,7 @@ import trio
 
 from consensus.ledger.records import Member
 from daemon.api.services import Services
-from daemon.api.views import find_member, observed
+from daemon.cluster.member_status import find_member, observed
 from daemon.documents.metrics import Metrics
 from daemon.monitoring.metrics.fields import Key
 from daemon.monitoring.metrics.messages import READ_CURRENT, READ_HISTORY, Selection, TooManySeries, check_size

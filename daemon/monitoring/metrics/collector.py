@@ -17,7 +17,6 @@ from daemon.local.node_usage import CpuUse, memory_use
 from daemon.monitoring.metrics.fields import BUCKETS, SECONDS, USAGE_SECONDS, Key, node_key
 from daemon.sql.database import Database
 from daemon.sql.replica_secrets import role_of
-from daemon.startup.storage_wiring import Filing
 from mesh.loop.allocator import memory_in_use
 from scheduler.agent.runner import Runner
 from scheduler.ingress.ingress import Ingress
@@ -25,6 +24,9 @@ from scheduler.ingress.traffic import STATUS_CLASSES
 from scheduler.runtimes.capacity import node_quota
 from scheduler.runtimes.runtime import RunFacts
 from scheduler.runtimes.usage import read_usage
+from storage.chunks.lazy_store import Shelf
+from storage.maintenance.backlog import Debts
+from storage.objects.service import Files
 
 USAGE_EVERY_S = 0.4
 """The kernel's figures are read at most this often, however many clients are watching."""
@@ -57,14 +59,22 @@ class Collector:
     """Reads the counters that the parts of a node keep anyway, and the kernel's."""
 
     def __init__(
-        self, home: Home, ledger: Ledger, runner: Runner, ingress: Ingress, database: Database, filing: Filing
+        self,
+        home: Home,
+        ledger: Ledger,
+        runner: Runner,
+        ingress: Ingress,
+        database: Database,
+        files: Files,
+        debts: Debts,
+        chunks: Shelf,
     ) -> None:
         self._home = home
         self._ledger = ledger
         self._runner = runner
         self._traffic = ingress.accounts.traffic
         self._database = database
-        self._filing = filing
+        self._files, self._debts, self._chunks = files, debts, chunks
         self._cpu = CpuMeter(wall_ms())
         self._node_cpu = CpuUse()
         self._statements = Counter({"": 0})  # by app
@@ -82,8 +92,8 @@ class Collector:
             node_key(SECONDS): trio.current_time(),
             node_key(USAGE_SECONDS): self._usage_at,
             **self._usage,
-            node_key("file_read"): self._filing.files.read_bytes,
-            node_key("file_written"): self._filing.files.written_bytes,
+            node_key("file_read"): self._files.read_bytes,
+            node_key("file_written"): self._files.written_bytes,
             node_key("has_quorum"): int(self._ledger.leader is not None),
             node_key("raft_lag"): self._raft_lag(),
             **dict(self._read_statements()),
@@ -123,13 +133,13 @@ class Collector:
             yield from zip(("node_cpu_busy", "node_cpu_total"), cpu, strict=True)
         if memory := memory_use(quota):
             yield from zip(("node_memory_used", "node_memory_total"), memory, strict=True)
-        yield "missing_copies", self._filing.debts.missing_copies()
+        yield "missing_copies", self._debts.missing_copies()
         with suppress(OSError):
             disk = os.statvfs(self._home.root)
             yield "node_disk_used", (disk.f_blocks - disk.f_bfree) * disk.f_frsize
             yield "node_disk_total", (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize
             yield "daemon_memory", memory_in_use()
-            if (stored_bytes := self._filing.chunks.stored_bytes()) is not None:
+            if (stored_bytes := self._chunks.stored_bytes()) is not None:
                 yield "file_stored", stored_bytes
 
     def _raft_lag(self) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from daemon.api.services import Services
-from daemon.api.views import state_of
+from daemon.cluster.member_status import state_of
 from daemon.monitoring.metrics.fields import Key, Values
 from gossip.record import ReplicaHealth
 from scheduler.ingress.traffic import STATUS_CLASSES

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import msgpack
 
 from consensus.layout.table import PARTITIONS
-from daemon.api.views import find_member
+from daemon.cluster.member_status import find_member
 from daemon.sql.shards.cluster import Cluster
 from daemon.sql.shards.leading import propose_change
 from mesh.dataclass import dataclass

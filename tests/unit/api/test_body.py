@@ -11,10 +11,11 @@ from hypothesis import strategies as st
 from starlette.requests import Request
 
 from daemon.api.app import OPERATIONS
-from daemon.api.body import CONTAINERS_MAX, INTEGER_MAX, ITEMS_MAX, check, check_query, parse
-from daemon.api.operations import ARCHIVE, openapi, schema
+from daemon.api.body import check_query
+from daemon.api.operations import ARCHIVE, openapi
 from daemon.web.auth import ANONYMOUS, LINK, SCOPES
 from daemon.web.problems import problem
+from daemon.web.validation import CONTAINERS_MAX, INTEGER_MAX, ITEMS_MAX, check, parse, schema
 from mesh.errors import ExhaustedError, FreecloudError, ManifestError, UsageError
 
 SCHEMA = schema(("name",), name="string", count="integer", on="boolean", words="string[]")

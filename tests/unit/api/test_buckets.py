@@ -16,10 +16,10 @@ import trio
 
 from consensus.layout.state import Offer
 from daemon.api.app import Api
-from daemon.api.files.objects import check_room
 from daemon.api.services import Services
 from daemon.config.config import Config
 from daemon.config.serving_limits import OBJECT_BYTES_MAX
+from daemon.files.capacity import check_room
 from daemon.local.refusals import Refusals
 from daemon.web.auth import make_token
 from mesh.errors import ExhaustedError

@@ -12,9 +12,10 @@ from trio.testing import wait_all_tasks_blocked
 
 from daemon.api.body import json_of
 from daemon.api.large_bodies import SMALL_BYTES_MAX, WAITING_A_PLACE, LargeBodies
-from daemon.api.operations import Call, schema
+from daemon.api.operations import Call
 from daemon.config.limits import NodeLimits
 from daemon.web.auth import OWNER, Principal
+from daemon.web.validation import schema
 from mesh.errors import ExhaustedError
 
 pytestmark = pytest.mark.autojump

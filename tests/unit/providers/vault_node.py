@@ -15,12 +15,12 @@ import trio
 from consensus.ledger.ledger_entries import Admit, Done, Entry, RaiseFeatureLevel, Refused, RemoveMember
 from consensus.ledger.ledger_vault import VAULT_LEVEL
 from consensus.ledger.records import Member
-from daemon.api.body import parse
 from daemon.api.providers import vault as routes
 from daemon.client import Client
 from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.web.auth import OWNER, Principal
+from daemon.web.validation import parse
 from mesh.errors import Kind, rebuild
 from mesh.names import node_id_of
 from scheduler.providers.vault.keys import keeper_keys

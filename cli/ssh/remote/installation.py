@@ -21,7 +21,7 @@ LOCK_S = 120.0
 PIP_S = 3600.0
 """pip may have to compile a dependency on a small machine."""
 
-SELF_TEST = "import cli.main, daemon.startup.node, aiortc, apsw, blake3, lmdb, nacl.bindings, re2, yaml, zstandard"
+SELF_TEST = "import cli.main, daemon.node, aiortc, apsw, blake3, lmdb, nacl.bindings, re2, yaml, zstandard"
 
 LAUNCHER = """#!/bin/sh
 # Written by `freecloud nodes add --ssh`.

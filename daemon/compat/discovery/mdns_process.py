@@ -1,0 +1,6 @@
+"""Entry point that a running daemon of an earlier release starts after its package was upgraded."""
+
+from daemon.cluster.discovery.mdns_process import main
+
+if __name__ == "__main__":
+    main()

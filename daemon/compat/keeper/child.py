@@ -1,0 +1,6 @@
+"""Entry point that a running daemon of an earlier release starts after its package was upgraded."""
+
+from daemon.providers.keeper.child import main
+
+if __name__ == "__main__":
+    main()

@@ -1,41 +1,25 @@
-"""What the API's handlers may use; made by `daemon.startup.app_wiring`, owned by nobody else."""
+"""The components of a running node that API handlers can use. Only the API and the dashboard take them all."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import field
-
-import trio
 
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from consensus.ledger.ledger import Ledger
 from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
-from daemon.base.changes import Pulse
-from daemon.base.tasks import BackgroundTasks
+from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.handover import Succession
-from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
-from daemon.cluster.views import MemberViews
-from daemon.config.config import Config
-from daemon.config.home import Home
-from daemon.config.tls import ApiTls
-from daemon.documents.status import Addresses
 from daemon.edge.sleep.service import SleepService
 from daemon.edge.untrusted.sponsoring import Sponsoring
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
-from daemon.local.events import EventLog
-from daemon.local.headroom import Headroom
-from daemon.local.refusals import Refusals
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
-from daemon.monitoring.metrics.recorder import Recorder
+from daemon.monitoring.metrics.families import ReadSample
 from daemon.providers.keeper.service import Keeper
-from daemon.secrets.keys import KeyHolder
-from daemon.secrets.unlocked import UnlockedKey
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database
 from daemon.sql.instances import Instances
@@ -43,8 +27,6 @@ from daemon.sql.shards.service import Shards
 from gossip.service import Gossip
 from mesh.dataclass import dataclass
 from mesh.job import Jobs
-from mesh.peers.peers import Peers
-from mesh.security.identity import Identity
 from scheduler.agent.runner import Runner
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
@@ -65,27 +47,15 @@ from storage.objects.versions import Versions
 
 
 @dataclass(frozen=True, slots=True)
-class Services:
-    """One running node, seen from its API."""
+class Services(NodeCore):
+    """The node's core, together with its stores and features."""
 
-    config: Config
-    home: Home
-    headroom: Headroom
-    identity: Identity
-    addresses: Addresses
-    api_tls: ApiTls
-    peers: Peers
     gossip: Gossip
     address_book: AddressBook
     own_record: OwnRecord
-    views: MemberViews
-    ledger: Ledger
     groups: Groups
     group_recovery: GroupRecovery
     succession: Succession
-    leaders_clock: LeadersClock
-    keys: KeyHolder
-    vault_key: UnlockedKey
     keeper: Keeper
     bundles: BundleStore
     bundle_exchange: BundleExchange
@@ -112,18 +82,12 @@ class Services:
     guest_copies: GuestCopies
     remotes: RemoteService
     jobs: Jobs
-    metrics: Recorder
+    read_sample: ReadSample
     alerts: AlertService
     exports: Exports
     cdn: Cdn
     backups: BackupScheduler
-    events: EventLog
-    refusals: Refusals
-    pulse: Pulse
-    tasks: BackgroundTasks
     sandbox: str
     sandbox_report: SandboxReport
     not_named: Callable[[], str]  # what is said of this start as long as the ledger does not name it
     stop: Callable[[], None]
-    is_ending: Callable[[], bool]
-    started_at: float = field(default_factory=trio.current_time)

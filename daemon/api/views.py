@@ -16,7 +16,6 @@ from daemon.api.cluster.upgrade import reported_level
 from daemon.api.providers.sites import site_documents
 from daemon.api.services import Services
 from daemon.apps.autoscaling.settings import autoscale_settings
-from daemon.apps.replicas import replica_document
 from daemon.base.clock import when
 from daemon.cluster.member_status import observed, state_of
 from daemon.cluster.views import with_names
@@ -24,6 +23,7 @@ from daemon.documents.apps import App, AppSummary, Release, Replica
 from daemon.documents.nodes import Node
 from daemon.edge.gateway.urls import ordered_urls
 from daemon.edge.sleep.documents import sleep_document
+from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.transports.address import is_url, public_url_of
 from scheduler.manifest.manifest import AppKind, decode_manifest
@@ -163,7 +163,10 @@ def app_document(services: Services, name: str) -> App:
 
 def _placed(services: Services, name: str) -> list[Replica]:
     assignments = [each for each in services.ledger.state.assignments.values() if each.app == name]
-    return [replica_document(services, each) for each in sorted(assignments, key=lambda each: each.index)]
+    return [
+        replica_document(services, services.runner, services.sleep, each)
+        for each in sorted(assignments, key=lambda each: each.index)
+    ]
 
 
 def bundle_holders(services: Services, bundle: str) -> list[str]:

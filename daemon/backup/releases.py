@@ -9,7 +9,7 @@ from typing import Any
 from consensus.ledger.ledger_runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
-from daemon.api.services import Services
+from daemon.backup.context import RestoreContext
 from daemon.backup.target import commit
 from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
@@ -40,7 +40,7 @@ _RELEASE = {
 }
 
 
-async def restore_release(services: Services, fields: dict[str, Any]) -> list[str]:
+async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> list[str]:
     saved, kept = fields["app"], fields["release"]
     check(saved, schema(tuple(_APP), **_APP))
     check(kept, schema(tuple(_RELEASE), **_RELEASE))
@@ -48,23 +48,23 @@ async def restore_release(services: Services, fields: dict[str, Any]) -> list[st
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
     manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
-    _check_level(services.ledger.state, manifest)
+    _check_level(context.core.ledger.state, manifest)
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
-    warnings = _missing_labels(services.ledger.state, manifest) if number == app.current else []
-    if not services.bundles.has(kept["bundle"]):
+    warnings = _missing_labels(context.core.ledger.state, manifest) if number == app.current else []
+    if not context.bundles.has(kept["bundle"]):
         warnings.append(f"release {number} of {name} cannot run: its source is not in the backup")
     if number == app.current and manifest.release_command and not kept["is_released"]:
         app = replace(app, state=ReleaseState.FAILED, reason="its release command had not succeeded before the backup")
         warnings.append(f"the release command of {name} had not succeeded when the backup was made; deploy it again")
-    if (name, number) in services.ledger.state.releases:
+    if (name, number) in context.core.ledger.state.releases:
         return warnings
     if number == app.current:
-        warnings += await _open_resources(services, manifest)
+        warnings += await _open_resources(context, manifest)
     source = kept["bundle"], kept["bundle_bytes"]
-    holders = await _copy_source(services, kept["bundle"])
+    holders = await _copy_source(context, kept["bundle"])
     release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
-    await commit(services, for_runs(RestoreRelease(app, release, kept["is_released"], slots)))
+    await commit(context.core, for_runs(RestoreRelease(app, release, kept["is_released"], slots)))
     return warnings
 
 
@@ -82,30 +82,30 @@ def check_secret_level(state: LedgerState, name: str) -> None:
         raise UpgradeNeeded("cannot restore the secrets of an app", why=why, hint=hint)
 
 
-async def _open_resources(services: Services, manifest: Manifest) -> list[str]:
+async def _open_resources(context: RestoreContext, manifest: Manifest) -> list[str]:
     """Give the app's role its password, as a deploy does. An app newer than the saved data also gets its bucket."""
-    name, deadline = manifest.name, change_deadline(services, DATABASE_S)
+    name, deadline = manifest.name, change_deadline(context.core, DATABASE_S)
     if manifest.bucket:
-        await ensure_bucket(services, manifest.bucket, deadline)
-    if manifest.engine and manifest.engine not in await services.instances.read():
+        await ensure_bucket(context.files, manifest.bucket, deadline)
+    if manifest.engine and manifest.engine not in await context.instances.read():
         cure = f"run `freecloud db attach {manifest.engine} --database`, and deploy the app again"
         return [f"{name} uses the attached database {manifest.engine}, which is not in the backup; {cure}"]
     if manifest.engine:
-        await services.app_databases.open_engine(name, manifest.engine, services.instances, deadline=deadline)
+        await context.app_databases.open_engine(name, manifest.engine, context.instances, deadline=deadline)
     elif manifest.has_database:
-        await services.app_databases.open(name, deadline=deadline)
+        await context.app_databases.open(name, deadline=deadline)
     return []
 
 
-async def _copy_source(services: Services, bundle: str) -> tuple[NodeId, ...]:
+async def _copy_source(context: RestoreContext, bundle: str) -> tuple[NodeId, ...]:
     """Store the source on a second node if there is one, and return the nodes that have it."""
-    if not services.bundles.has(bundle):
+    if not context.bundles.has(bundle):
         return ()
-    me, members = services.identity.node_id, services.ledger.state.active_members()
+    me, members = context.core.identity.node_id, context.core.ledger.state.active_members()
     others = [each for each, member in sorted(members.items()) if member.trusted and each != me]
-    alive = [each for each in others if observed(services, each).state == "alive"]
+    alive = [each for each in others if observed(context.core, each).state == "alive"]
     alive.sort(key=lambda each: members[each].zone == members[me].zone)
-    return me, *await services.bundle_exchange.push(bundle, alive, COPIES - 1, deadline=deadline_in(PUSH_S))
+    return me, *await context.bundle_exchange.push(bundle, alive, COPIES - 1, deadline=deadline_in(PUSH_S))
 
 
 def _missing_labels(state: LedgerState, manifest: Manifest) -> list[str]:

@@ -16,9 +16,9 @@ from consensus.ledger.ledger_entries import NO_SECRET, PutApiToken, PutSecret
 from consensus.ledger.ledger_sites import PutSite, SiteRecord, for_sites
 from consensus.ledger.ledger_vault import RestoreVault, for_vault
 from consensus.ledger.records import ApiToken
-from daemon.api.services import Services
 from daemon.apps.domains.ownership import node_records, wildcard_suffixes
 from daemon.backup import MARKER, releases
+from daemon.backup.context import RestoreContext
 from daemon.backup.secret_kinds import Treatment, treatment_of
 from daemon.backup.target import commit, listed
 from daemon.cluster.leader_wait import change_deadline
@@ -39,63 +39,63 @@ from scheduler.providers.vault.keys import read_header
 Fields = dict[str, Any]
 
 
-async def restore(services: Services, kind: str, text: str) -> list[str]:
+async def restore(context: RestoreContext, kind: str, text: str) -> list[str]:
     """Restore one record, given as JSON."""
     if kind not in STEPS:
         why = f"it has items of the unknown kind {kind[:40]!r}"
         raise UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade this node")
     step, shape = STEPS[kind]
     fields = parse(text.encode(), shape)
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    if MARKER not in services.ledger.state.secrets:
+    await context.core.ledger.read_barrier(deadline=change_deadline(context.core))
+    if MARKER not in context.core.ledger.state.secrets:
         raise UsageError("no restore is in progress", hint="use `freecloud backup restore`")
     try:
-        return await step(services, fields)
+        return await step(context, fields)
     except ValueError as error:  # its text could quote a secret
         raise UsageError(f"invalid {kind} in the backup", why="a field is malformed") from error
 
 
-async def _secret(services: Services, fields: Fields) -> list[str]:
+async def _secret(context: RestoreContext, fields: Fields) -> list[str]:
     name, value = fields["name"], base64.b64decode(fields["value"], validate=True)
     if treatment_of(name) not in (Treatment.BEFORE_APPS, Treatment.AFTER_APPS):
         raise UsageError(f"cannot restore the secret {name[:80]!r}", why="backups do not copy secrets of this kind")
-    releases.check_secret_level(services.ledger.state, name)
-    known = services.ledger.state.secrets.get(name)
-    sealed = SealedSecrets(services.ledger, services.keys)
+    releases.check_secret_level(context.core.ledger.state, name)
+    known = context.core.ledger.state.secrets.get(name)
+    sealed = SealedSecrets(context.core.ledger, context.core.keys)
     # Removing the last destination leaves an empty record.
     if known is None or (name == DESTINATIONS and not sealed.plain(name)):
         record = replace(sealed.seal(name, value), updated_ms=fields["updated_ms"])
-        await commit(services, PutSecret(record, known.mark if known else NO_SECRET))
+        await commit(context.core, PutSecret(record, known.mark if known else NO_SECRET))
     if name == DESTINATIONS and value:
         return ["this mesh sends to the old mesh's telemetry destinations; in a drill, see `freecloud telemetry list`"]
     return []
 
 
-async def _token(services: Services, fields: Fields) -> list[str]:
+async def _token(context: RestoreContext, fields: Fields) -> list[str]:
     secret_hash = base64.b64decode(fields["secret_hash"], validate=True)
     times = fields["created_ms"], fields["expires_ms"]
     token = ApiToken(fields["id"], fields["name"], secret_hash, tuple(fields["scopes"]), *times)
-    known = services.ledger.state.tokens.get(token.token_id)
+    known = context.core.ledger.state.tokens.get(token.token_id)
     if known is None:
-        await commit(services, PutApiToken(token))
+        await commit(context.core, PutApiToken(token))
     elif known != token:
         return [f"the API token {token.name!r} was not restored: a token of this mesh has its id"]
     return []
 
 
-async def _vault(services: Services, fields: Fields) -> list[str]:
+async def _vault(context: RestoreContext, fields: Fields) -> list[str]:
     """Restore the vault. Its logins are not rotated automatically, because that would revoke the old mesh's tokens."""
     encoded = base64.b64decode(fields["header"], validate=True)
-    header, sealed = read_header(encoded), SealedSecrets(services.ledger, services.keys)
+    header, sealed = read_header(encoded), SealedSecrets(context.core.ledger, context.core.keys)
     for each in fields["entries"]:
         check(each, _all(name="string", encrypted="string"))
     entries = tuple(verified_entry(header, each["name"], each["encrypted"]) for each in fields["entries"])
     logins = [entry for entry in entries if not remote_of(entry.name)]
-    if not services.ledger.state.vault.header:
+    if not context.core.ledger.state.vault.header:
         for entry in logins:
-            await commit(services, PutSecret(sealed.seal(restored_login(entry), b"")))
-        await commit(services, for_vault(RestoreVault(fields["first_revision"] - 1, encoded, entries)))
-    elif services.ledger.state.vault.header != encoded:
+            await commit(context.core, PutSecret(sealed.seal(restored_login(entry), b"")))
+        await commit(context.core, for_vault(RestoreVault(fields["first_revision"] - 1, encoded, entries)))
+    elif context.core.ledger.state.vault.header != encoded:
         raise ConflictError("cannot restore the vault", why="this mesh has another one", code="vault.exists")
     warnings = [
         f"the vault entry {entry.name} has no keeper, because its keepers were old nodes; "
@@ -112,21 +112,21 @@ async def _vault(services: Services, fields: Fields) -> list[str]:
     return warnings
 
 
-async def _attached_server(services: Services, fields: Fields) -> list[str]:
+async def _attached_server(context: RestoreContext, fields: Fields) -> list[str]:
     """Attach a server under a new id. A holder thus gets a new schema, and the old mesh's shards stay as they are."""
     name, size, address = fields["name"], fields.get("size_bytes"), parse_url(fields["url"])
-    known = (await services.instances.read()).get(name)
+    known = (await context.instances.read()).get(name)
     warnings = []
-    if known is None or known[1].secret not in services.ledger.state.secrets:
+    if known is None or known[1].secret not in context.core.ledger.state.secrets:
         try:
-            await attaching.attach(services, name, address, size, known is not None)
+            await attaching.attach(context.core, context.instances, name, address, size, known is not None)
         except FreecloudError as error:
             if error.stable_code not in ("instance.unreachable", "instance.refused"):
                 raise
             if size is not None:  # it would be given shards that it cannot store
                 cure = f"run `freecloud db attach {name} --size {size}` when it is back"
                 return [f"the shard holder {name} was not attached: {error.why}; {cure}"]
-            await attaching.store_instance(services, name, address, None, known or (0, None))
+            await attaching.store_instance(context.core, context.instances, name, address, None, known or (0, None))
             cure = f"if it has moved, run `freecloud db attach {name} --database --replace`"
             warnings.append(f"the attached database {name} does not accept a login: {error.why}; {cure}")
     if size is None:
@@ -137,20 +137,20 @@ async def _attached_server(services: Services, fields: Fields) -> list[str]:
     ]
 
 
-async def _bucket_settings(services: Services, fields: Fields) -> list[str]:
+async def _bucket_settings(context: RestoreContext, fields: Fields) -> list[str]:
     name, saved = fields["bucket"], decode_settings(fields["settings"].encode())
-    if not await has_bucket(services, name):
+    if not await has_bucket(context.files, name):
         return [f"the public, CORS and CDN settings of bucket {name} were not restored: it is not in the backup"]
-    await services.cdn.directory().change(
-        name, lambda old: replace(saved, bucket_id=old.bucket_id), deadline=change_deadline(services)
+    await context.cdn.directory().change(
+        name, lambda old: replace(saved, bucket_id=old.bucket_id), deadline=change_deadline(context.core)
     )
     return [f"point the CDN of bucket {name} ({listed(saved.cdn.urls)}) to this mesh's S3 port"] if saved.cdn else []
 
 
-async def _domain(services: Services, fields: Fields) -> list[str]:
+async def _domain(context: RestoreContext, fields: Fields) -> list[str]:
     name, app = fields["name"], fields["app"]
     try:
-        await commit(services, for_domains(AddDomain(name, app, fields["by_command"])))
+        await commit(context.core, for_domains(AddDomain(name, app, fields["by_command"])))
     except FreecloudError as error:
         if error.stable_code != "domain.taken":
             raise
@@ -158,32 +158,34 @@ async def _domain(services: Services, fields: Fields) -> list[str]:
     return []
 
 
-async def _site(services: Services, fields: Fields) -> list[str]:
+async def _site(context: RestoreContext, fields: Fields) -> list[str]:
     site = SiteRecord(**fields)
-    if (site.app, site.provider) not in services.ledger.state.sites.records:
-        await commit(services, for_sites(PutSite(site, "")))
+    if (site.app, site.provider) not in context.core.ledger.state.sites.records:
+        await commit(context.core, for_sites(PutSite(site, "")))
     return [
         f"the site {site.name} at {site.provider} is shared with the old mesh: deploying or removing it affects both"
     ]
 
 
-async def _remote(services: Services, fields: Fields) -> list[str]:
+async def _remote(context: RestoreContext, fields: Fields) -> list[str]:
     """Add a remote under this mesh's own prefix, so that its cleanup never deletes the old mesh's chunks."""
-    mesh = services.ledger.state.mesh
+    mesh = context.core.ledger.state.mesh
     assert mesh is not None, "the read barrier has passed"
     remote = RemoteRecord(**fields | {"prefix": restored_prefix(fields["prefix"], mesh.mesh_id)})
-    await change_records(services, lambda known: {remote.name: remote, **known}, deadline=change_deadline(services))
+    await change_records(
+        context.core, lambda known: {remote.name: remote, **known}, deadline=change_deadline(context.core)
+    )
     return [
         f"remote {remote.name} has no keeper; run `freecloud vault allow {remote.entry}` with the old vault passphrase",
         f"remote {remote.name} gets new copies under {remote.prefix}; the old mesh's copies stay until you delete them",
     ]
 
 
-async def _old_nodes(services: Services, fields: Fields) -> list[str]:
+async def _old_nodes(context: RestoreContext, fields: Fields) -> list[str]:
     """Name what belonged to the old nodes and has to be set up again."""
-    state, warnings = services.ledger.state, []
+    state, warnings = context.core.ledger.state, []
     if fields["api_tokens"]:
-        pin = hashlib.sha256(services.identity.certificate).hexdigest()
+        pin = hashlib.sha256(context.core.identity.certificate).hexdigest()
         warnings.append(
             "API tokens stay valid, but each ends with the certificate pin of an old node; to use one with `--node` or "
             f"the Python client on this node, replace the part after its last underscore with {pin}"
@@ -218,7 +220,7 @@ _TEXTS = "string[]"
 _SITE = dict.fromkeys(("app", "provider", "name", "workspace", "site_id", "url", "project"), "string")
 _NODES = dict.fromkeys(("hosted", "untrusted", "gateways", "domain_suffixes"), _TEXTS)
 
-STEPS: dict[str, tuple[Callable[[Services, Fields], Awaitable[list[str]]], dict[str, Any]]] = {
+STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]], dict[str, Any]]] = {
     "vault": (_vault, _all(header="string", first_revision="integer", entries="object[]")),
     "token": (
         _token,

@@ -12,18 +12,20 @@ from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release
-from daemon.api.services import Services
 from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.files.remotes.records import read_records
 from daemon.files.s3.management import has_bucket
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.sql.instances import Instances
 from daemon.web.sign_ins import is_browser
 from mesh.errors import DamagedError, UsageError
 from scheduler.manifest.manifest import decode_manifest
+from storage.objects.service import Files
 
 Record = tuple[str, dict[str, Any]]
 
@@ -31,27 +33,27 @@ WARNING = "warning"
 """The kind of a record that the command shows, and does not store."""
 
 
-async def read_section(services: Services, section: str) -> list[Record]:
+async def read_section(core: NodeCore, files: Files, instances: Instances, section: str) -> list[Record]:
     """Return a section's records, in the order of restoring. They are all of one instant."""
     if section not in ("settings", "apps"):
         raise UsageError("parameter 'section' must be settings or apps")
-    await services.ledger.read_barrier(deadline=change_deadline(services))
+    await core.ledger.read_barrier(deadline=change_deadline(core))
     if section == "settings":
-        servers = await _servers(services)
-        return [*_vault(services.ledger.state), *_tokens(services.ledger.state), *servers]
-    state = services.ledger.state
+        servers = await _servers(core, instances)
+        return [*_vault(core.ledger.state), *_tokens(core.ledger.state), *servers]
+    state = core.ledger.state
     records = [
-        *_secrets(services, Treatment.BEFORE_APPS),
-        *_public_buckets(services),
+        *_secrets(core, Treatment.BEFORE_APPS),
+        *_public_buckets(core),
         *(("app", _app(state, app)) for _, app in sorted(state.apps.items())),
         *_domains(state),
-        *_secrets(services, Treatment.AFTER_APPS),
+        *_secrets(core, Treatment.AFTER_APPS),
         *_sites(state),
-        *_remotes(services),
+        *_remotes(core),
         ("old_nodes", _old_nodes(state)),
         *(_omitted(name, "this version does not know its kind") for name in state.secrets if not treatment_of(name)),
     ]
-    return [each for each in records if each[0] != "bucket_settings" or await _bucket_exists(services, each[1])]
+    return [each for each in records if each[0] != "bucket_settings" or await _bucket_exists(files, each[1])]
 
 
 def _vault(state: LedgerState) -> Iterator[Record]:
@@ -70,21 +72,21 @@ def _tokens(state: LedgerState) -> Iterator[Record]:
         yield "token", {"id": token.token_id, "name": token.name, **rights, **times}
 
 
-async def _servers(services: Services) -> list[Record]:
+async def _servers(core: NodeCore, instances: Instances) -> list[Record]:
     records: list[Record] = []
-    for name, (_, instance) in (await services.instances.read()).items():
-        if instance.secret not in services.ledger.state.secrets:
+    for name, (_, instance) in (await instances.read()).items():
+        if instance.secret not in core.ledger.state.secrets:
             records.append((WARNING, {"text": f"the attached server {name} is not in the backup: it has no URL"}))
         elif not instance.is_detaching:
-            url = services.instances.sealed.plain(instance.secret).decode()
+            url = instances.sealed.plain(instance.secret).decode()
             fields = {"name": name, "url": url, "size_bytes": instance.size or None, "id": instance.id}
             records.append(("attached_server", fields))
     return records
 
 
-def _secrets(services: Services, treatment: Treatment) -> Iterator[Record]:
-    sealed = SealedSecrets(services.ledger, services.keys)
-    for name, record in sorted(services.ledger.state.secrets.items()):
+def _secrets(core: NodeCore, treatment: Treatment) -> Iterator[Record]:
+    sealed = SealedSecrets(core.ledger, core.keys)
+    for name, record in sorted(core.ledger.state.secrets.items()):
         if treatment_of(name) is treatment:
             try:
                 yield "secret", {"name": name, "value": _text(sealed.plain(name)), "updated_ms": record.updated_ms}
@@ -92,8 +94,8 @@ def _secrets(services: Services, treatment: Treatment) -> Iterator[Record]:
                 yield _omitted(name, "it cannot be decrypted")
 
 
-def _public_buckets(services: Services) -> Iterator[Record]:
-    sealed, secrets = SealedSecrets(services.ledger, services.keys), services.ledger.state.secrets
+def _public_buckets(core: NodeCore) -> Iterator[Record]:
+    sealed, secrets = SealedSecrets(core.ledger, core.keys), core.ledger.state.secrets
     for name in sorted(secrets):
         if name.startswith(PUBLIC_BUCKET) and BUCKET_DATA_KEY + name.removeprefix(PUBLIC_BUCKET) in secrets:
             try:
@@ -104,10 +106,10 @@ def _public_buckets(services: Services) -> Iterator[Record]:
                 yield "bucket_settings", {"bucket": json.loads(settings)["bucket"], "settings": settings}
 
 
-async def _bucket_exists(services: Services, fields: dict[str, Any]) -> bool:
+async def _bucket_exists(files: Files, fields: dict[str, Any]) -> bool:
     """Check the id. An interrupted removal leaves settings behind, which would open a new bucket of the same name."""
     name, bucket_id = fields["bucket"], json.loads(fields["settings"])["bucket_id"]
-    return await has_bucket(services, name) and services.files.bucket(name).bucket_id == bucket_id
+    return await has_bucket(files, name) and files.bucket(name).bucket_id == bucket_id
 
 
 def _app(state: LedgerState, app: App) -> dict[str, Any]:
@@ -155,8 +157,8 @@ def _sites(state: LedgerState) -> Iterator[Record]:
         yield "site", {"app": site.app, **place, "url": site.url, "project": site.project}
 
 
-def _remotes(services: Services) -> Iterator[Record]:
-    for remote in read_records(services).values():
+def _remotes(core: NodeCore) -> Iterator[Record]:
+    for remote in read_records(core).values():
         place = {"prefix": remote.prefix, "cap_bytes": remote.cap_bytes, "added_ms": remote.added_ms}
         yield "remote", {"name": remote.name, "kind": remote.kind, "settings": remote.settings, **place}
 

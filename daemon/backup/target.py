@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from consensus.ledger.ledger_entries import NO_SECRET, Entry, PutSecret, RemoveSecret
 from consensus.ledger.ledger_facts import RESTORE_LEVEL
-from daemon.api.services import Services
 from daemon.backup import MARKER
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.backup import RestoreTarget
 from daemon.files.remotes.records import read_records
@@ -18,51 +18,52 @@ from daemon.files.s3.keys import USER_KEY
 from daemon.monitoring.export.store import DestinationStore
 from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
+from daemon.sql.instances import Instances
 from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
 
 NAMES_SHOWN = 5
 
 
-async def describe(services: Services) -> RestoreTarget:
+async def describe(core: NodeCore, instances: Instances) -> RestoreTarget:
     """Return the unfinished restore and the mesh's contents.
 
     Raises:
         NoQuorumError: The mesh has no leader.
         UpgradeNeeded: Some trusted nodes are too old.
     """
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    state = services.ledger.state
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < RESTORE_LEVEL:
         members = state.active_members().values()
         old = listed(one.name for one in members if one.trusted and one.feature_level < RESTORE_LEVEL)
         why = f"an older version runs on {old}" if old else "the mesh is still finishing an upgrade"
         raise UpgradeNeeded("cannot restore a backup", why=why, hint="upgrade these nodes" if old else "try again")
-    holds = await _holds(services)
-    if MARKER not in services.ledger.state.secrets:
+    holds = await _holds(core, instances)
+    if MARKER not in core.ledger.state.secrets:
         return {"archive_id": None, "finished": [], "holds": holds}
-    marker = json.loads(SealedSecrets(services.ledger, services.keys).plain(MARKER))
+    marker = json.loads(SealedSecrets(core.ledger, core.keys).plain(MARKER))
     return {"archive_id": marker["archive_id"], "finished": marker["finished"], "holds": holds}
 
 
-async def _holds(services: Services) -> list[str]:
+async def _holds(core: NodeCore, instances: Instances) -> list[str]:
     """List what a restore could overwrite. API tokens, and a gateway's own certificate, stay beside restored ones."""
-    servers = await services.instances.read()
-    state, sealed = services.ledger.state, SealedSecrets(services.ledger, services.keys)
+    servers = await instances.read()
+    state, sealed = core.ledger.state, SealedSecrets(core.ledger, core.keys)
     kinds: dict[str, Iterable[str]] = {
         "apps": state.apps,
         "secrets": (name for name in state.secrets if ":" not in name),
-        "secrets of apps": AppSecrets(services.ledger, sealed).apps(),
+        "secrets of apps": AppSecrets(core.ledger, sealed).apps(),
         "S3 access keys": (name.removeprefix(USER_KEY) for name in state.secrets if name.startswith(USER_KEY)),
         "attached servers": servers,
-        "remotes": read_records(services),
-        "telemetry destinations": DestinationStore(services.ledger, services.keys).read(),
+        "remotes": read_records(core),
+        "telemetry destinations": DestinationStore(core.ledger, core.keys).read(),
         "published sites": {app for app, _ in state.sites.records},
     }
     holds = [f"{kind} ({shown})" for kind, names in kinds.items() if (shown := listed(names))]
     return [*holds, "a vault"] if state.vault.header else holds
 
 
-async def begin(services: Services, archive_id: str, finished: str = "") -> RestoreTarget:
+async def begin(core: NodeCore, instances: Instances, archive_id: str, finished: str = "") -> RestoreTarget:
     """Mark the mesh, unless it has data or another restore has begun. The same archive may begin again.
 
     Args:
@@ -70,36 +71,36 @@ async def begin(services: Services, archive_id: str, finished: str = "") -> Rest
     """
     if not re.fullmatch(r"[0-9A-Za-z-]{1,64}", archive_id):
         raise UsageError("invalid archive id")
-    target = await describe(services)
+    target = await describe(core, instances)
     if target["archive_id"] is None and not target["holds"]:
         with suppress(ConflictError):  # another restore came first
-            await _mark(services, archive_id, [], instead_of=NO_SECRET)
-        target = await describe(services)
+            await _mark(core, archive_id, [], instead_of=NO_SECRET)
+        target = await describe(core, instances)
     if target["archive_id"] != archive_id:
         why = "another restore has begun" if target["archive_id"] else f"it has {', '.join(target['holds'])}"
         raise ConflictError("cannot restore into this mesh", why=why, code="backup.not-fresh")
     if finished and finished not in target["finished"]:
         target["finished"].append(finished)
-        await _mark(services, archive_id, target["finished"])
+        await _mark(core, archive_id, target["finished"])
     return target
 
 
-async def _mark(services: Services, archive_id: str, finished: list[str], instead_of: bytes = b"") -> None:
+async def _mark(core: NodeCore, archive_id: str, finished: list[str], instead_of: bytes = b"") -> None:
     value = json.dumps({"archive_id": archive_id, "finished": finished}).encode()
-    await commit(services, PutSecret(SealedSecrets(services.ledger, services.keys).seal(MARKER, value), instead_of))
+    await commit(core, PutSecret(SealedSecrets(core.ledger, core.keys).seal(MARKER, value), instead_of))
 
 
-async def finish(services: Services) -> RestoreTarget:
+async def finish(core: NodeCore, instances: Instances) -> RestoreTarget:
     with suppress(MissingError):  # a repeated request
-        await commit(services, RemoveSecret(MARKER))
-    return await describe(services)
+        await commit(core, RemoveSecret(MARKER))
+    return await describe(core, instances)
 
 
-async def commit(services: Services, entry: Entry) -> None:
+async def commit(core: NodeCore, entry: Entry) -> None:
     """Propose an entry, and wait until this node has applied it."""
-    deadline = change_deadline(services)
-    committed = await services.ledger.propose(entry, deadline=deadline)
-    await services.ledger.wait_index(committed.index, deadline=deadline)
+    deadline = change_deadline(core)
+    committed = await core.ledger.propose(entry, deadline=deadline)
+    await core.ledger.wait_index(committed.index, deadline=deadline)
 
 
 def listed(names: Iterable[str]) -> str:

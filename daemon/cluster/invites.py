@@ -6,8 +6,9 @@ import secrets
 
 from consensus.ledger.apply_members import INVITE_LIFE_MS_MAX, INVITE_USES_MAX
 from consensus.ledger.records import Invite, Labels, Member
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from gossip.members import MemberState
+from gossip.service import Gossip
 from mesh.errors import UnavailableError, UsageError
 from mesh.names import MeshId, NodeId
 from mesh.security.invite import (
@@ -36,15 +37,17 @@ def check_invite(*, uses: int, life_ms: int) -> None:
         raise UsageError("an invite's lifetime must be more than 0 and at most 30 days", code="limit.invite")
 
 
-def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool = True) -> tuple[str, Invite]:
+def make_invite(
+    core: NodeCore, gossip: Gossip, *, uses: int, labels: Labels, trusted: bool = True
+) -> tuple[str, Invite]:
     """(the token as one line, the entry's invite). The secret is in the token alone; when it expires, apply decides.
 
     Raises:
         UnavailableError: This node's copy of the ledger does not know it: nobody could be pointed to it. Or a member's
             program does not know yet what is not trusted.
     """
-    secret, invite = new_invite(services.identity.node_id, uses=uses, labels=labels, trusted=trusted)
-    state = services.ledger.state
+    secret, invite = new_invite(core.identity.node_id, uses=uses, labels=labels, trusted=trusted)
+    state = core.ledger.state
     mesh_id = state.mesh.mesh_id if state.mesh else MeshId("")
     if not trusted and state.mesh is not None and state.mesh.feature_level < GUESTS_LEVEL:
         raise UnavailableError(
@@ -54,8 +57,8 @@ def make_invite(services: Services, *, uses: int, labels: Labels, trusted: bool 
             code="upgrade-needed",
         )
     # An untrusted node has no links to other untrusted nodes, so it could join through one but never connect.
-    gateways = _untrusted_gateways(services) if trusted else ()
-    token = shortened(InviteToken(mesh_id, invite.token_id, secret, tuple(_pins(services)), gateways))
+    gateways = _untrusted_gateways(core) if trusted else ()
+    token = shortened(InviteToken(mesh_id, invite.token_id, secret, tuple(_pins(core, gossip)), gateways))
     return encode_token(token), invite
 
 
@@ -76,11 +79,11 @@ def new_invite(issuer: NodeId, *, uses: int, labels: Labels, trusted: bool) -> t
     return secret, invite
 
 
-def _pins(services: Services) -> list[InvitePin]:
+def _pins(core: NodeCore, gossip: Gossip) -> list[InvitePin]:
     """Pin this node, then up to two other trusted members: gateways first, then members that are alive."""
-    views = services.gossip.view()
-    members = services.ledger.state.active_members()
-    me = members.get(services.identity.node_id)
+    views = gossip.view()
+    members = core.ledger.state.active_members()
+    me = members.get(core.identity.node_id)
     if me is None:
         raise UnavailableError(
             "cannot create an invite: this node has not fetched the cluster state yet",
@@ -103,13 +106,11 @@ def _pins(services: Services) -> list[InvitePin]:
     return pins
 
 
-def _untrusted_gateways(services: Services) -> tuple[str, ...]:
+def _untrusted_gateways(core: NodeCore) -> tuple[str, ...]:
     """Return the URLs of the best untrusted gateways: linked ones first, then hosted ones."""
-    state = services.ledger.state
+    state = core.ledger.state
     gateways = [member for _, member in sorted(state.active_members().items()) if not member.trusted]
-    gateways.sort(
-        key=lambda each: (services.peers.transport_of(each.node_id) is None, each.node_id not in state.hosted)
-    )
+    gateways.sort(key=lambda each: (core.peers.transport_of(each.node_id) is None, each.node_id not in state.hosted))
     return tuple(dict.fromkeys(url for member in gateways for url in _urls_of(member)))[:GATEWAYS_MAX]
 
 

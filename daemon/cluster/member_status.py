@@ -7,7 +7,7 @@ from math import inf
 import trio
 
 from consensus.ledger.records import Member, MemberStatus
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.documents.nodes import NodeState
 from gossip.members import MemberState
 from gossip.record import NodeRecord
@@ -28,42 +28,42 @@ class Observed:
     direct: bool  # False: others alone reach it
 
 
-def observed(services: Services, node_id: NodeId) -> Observed:
+def observed(core: NodeCore, node_id: NodeId) -> Observed:
     """This member as gossip sees it; this very node is alive and its facts are fresh."""
-    view: MemberView | None = services.views.view().get(node_id)
-    if node_id == services.identity.node_id:
+    view: MemberView | None = core.views.view().get(node_id)
+    if node_id == core.identity.node_id:
         return Observed("alive", view.record if view else None, 0.0, 0.0, True)
-    member = services.ledger.state.members.get(node_id)
+    member = core.ledger.state.members.get(node_id)
     is_untrusted = member is not None and not member.trusted
     if view is None or (is_untrusted and view.record is None):  # an untrusted node that has not reported
-        silent_s = services.peers.silent_s(node_id)
+        silent_s = core.peers.silent_s(node_id)
         heard_s = None if silent_s == inf else round(silent_s, 3)
-        return Observed(services.sponsoring.state(node_id), None, None, heard_s, True)
+        return Observed(core.untrusted_state(node_id), None, None, heard_s, True)
     now = trio.current_time()
     is_dated = view.record is not None and view.record_heard_at != -inf  # not so if the ledger kept it for a sleeper
     age_s = round(max(0.0, now - view.record_heard_at), 3) if is_dated else None
-    heard_s = min(max(0.0, now - view.heard_at), services.peers.silent_s(node_id))
+    heard_s = min(max(0.0, now - view.heard_at), core.peers.silent_s(node_id))
     known_s = None if heard_s == inf else round(heard_s, 3)
     if is_untrusted and view.state is MemberState.ALIVE:  # it would have sent a change at once
         age_s = known_s
     return Observed(view.state.value, view.record, age_s, known_s, not view.is_indirect)
 
 
-def state_of(services: Services, member: Member) -> NodeState:
+def state_of(core: NodeCore, member: Member) -> NodeState:
     """How a member is, as people are told: what gossip sees, unless the ledger knows more."""
     if member.status is MemberStatus.REMOVED:
         return "removed"
-    seen = observed(services, member.node_id).state
+    seen = observed(core, member.node_id).state
     return "draining" if member.status is MemberStatus.DRAINING and seen == "alive" else seen
 
 
-def find_member(services: Services, name: str) -> Member:
+def find_member(core: NodeCore, name: str) -> Member:
     """The member of this name or id (or the id's beginning, if that is unique).
 
     Raises:
         MissingError: None, or more than one.
     """
-    members = services.ledger.state.members
+    members = core.ledger.state.members
     exact = [member for member in members.values() if name in (member.name, member.node_id)]
     found = exact or [member for member in members.values() if len(name) >= 4 and member.node_id.startswith(name)]
     alive = [member for member in found if member.status is not MemberStatus.REMOVED] or found
@@ -72,7 +72,7 @@ def find_member(services: Services, name: str) -> Member:
     return alive[0]
 
 
-def living_in(services: Services) -> set[NodeId]:
+def living_in(core: NodeCore) -> set[NodeId]:
     """The members that answer, as far as this node can tell."""
-    members = services.ledger.state.active_members()
-    return {node_id for node_id in members if observed(services, node_id).state in ("alive", "suspect")}
+    members = core.ledger.state.active_members()
+    return {node_id for node_id in members if observed(core, node_id).state in ("alive", "suspect")}

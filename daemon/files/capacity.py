@@ -3,25 +3,27 @@
 from __future__ import annotations
 
 from consensus.layout.table import COPIES
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from mesh.errors import ExhaustedError
+from storage.chunks.lazy_store import Shelf
+from storage.objects.service import Files
 from storage.replication.capacity import MIB
 
 LARGE_BYTES = 1 << 30
 """Smaller uploads skip the check for room, because the nodes' reports of free space are minutes old."""
 
 
-async def check_room(services: Services, announced_bytes: int) -> None:
+async def check_room(core: NodeCore, chunks: Shelf, files: Files, announced_bytes: int) -> None:
     """Raise ExhaustedError if there cannot be room for as much: its sender would find out after days."""
-    offers = services.ledger.state.layout.offers
+    offers = core.ledger.state.layout.offers
     if announced_bytes < LARGE_BYTES or not offers:
         return
-    await services.files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
+    await files.indexes.refresh_ledger()  # the copies of groups are seconds old at most, and this is a guess
     all_bytes = sum(offer.weight for offer in offers.values()) * MIB // min(COPIES, len(offers))
     # What compresses, and what is there twice, takes less than its size; and all nodes are about as full as this one.
-    held_bytes = sum(bucket.size_bytes for bucket in services.files.indexes.buckets_at_hand())
-    if (mine := offers.get(services.identity.node_id)) is not None:
-        held_bytes = min(held_bytes, all_bytes * services.chunks.statistics().stored_bytes // (mine.weight * MIB))
+    held_bytes = sum(bucket.size_bytes for bucket in files.indexes.buckets_at_hand())
+    if (mine := offers.get(core.identity.node_id)) is not None:
+        held_bytes = min(held_bytes, all_bytes * chunks.statistics().stored_bytes // (mine.weight * MIB))
     room_bytes = max(0, all_bytes - held_bytes)
     if announced_bytes > room_bytes:
         what = f"not enough space for {announced_bytes >> 30} GiB"

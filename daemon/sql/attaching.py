@@ -16,10 +16,12 @@ from typing import TYPE_CHECKING
 import trio
 
 from consensus.ledger.ledger_entries import PutSecret, RemoveSecret
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.db_instances import DbInstance, InstanceAttached, InstanceDetached
 from daemon.sql.instance_check import check_login
+from daemon.sql.instances import Instances
+from daemon.sql.shards.service import Shards
 from mesh.errors import (
     ConflictError,
     ExhaustedError,
@@ -49,7 +51,7 @@ SETTLE_S = 3.0
 """The leader may have assigned shards to a holder just before it saw that the holder is detaching."""
 
 
-def describe(services: Services, instance: Instance) -> DbInstance:
+def describe(core: NodeCore, instance: Instance) -> DbInstance:
     return {
         "name": instance.name,
         "role": "holder" if instance.role == HOLDER else "database",
@@ -58,52 +60,59 @@ def describe(services: Services, instance: Instance) -> DbInstance:
         "port": instance.port,
         "database": instance.database,
         "size_bytes": instance.size or None,
-        "apps": apps_on_engine(services.ledger.state, instance.name),
+        "apps": apps_on_engine(core.ledger.state, instance.name),
     }
 
 
-async def attach(services: Services, name: str, address: Address, size: int | None, replaces: bool) -> InstanceAttached:
+async def attach(
+    core: NodeCore, instances: Instances, name: str, address: Address, size: int | None, replaces: bool
+) -> InstanceAttached:
     """Attach a holder of this size, or a database if there is none. With `replaces`, update an existing instance."""
     role = BACKEND if size is None else HOLDER
-    _check_request(services, name, size)
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    before = await _check_name(services, name, role, replaces)
-    has_others = sum(member.trusted for member in services.ledger.state.active_members().values()) > 1
+    _check_request(core, name, size)
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    before = await _check_name(instances, name, role, replaces)
+    has_others = sum(member.trusted for member in core.ledger.state.active_members().values()) > 1
     checked = await trio.to_thread.run_sync(
         partial(check_login, name, address, is_holder=role == HOLDER, has_other_nodes=has_others)
     )
-    instance = await store_instance(services, name, address, size, before)
-    return {"instance": describe(services, instance), "version": checked.version, "warnings": list(checked.warnings)}
+    instance = await store_instance(core, instances, name, address, size, before)
+    return {"instance": describe(core, instance), "version": checked.version, "warnings": list(checked.warnings)}
 
 
 async def store_instance(
-    services: Services, name: str, address: Address, size: int | None, before: tuple[int, Instance | None]
+    core: NodeCore,
+    instances: Instances,
+    name: str,
+    address: Address,
+    size: int | None,
+    before: tuple[int, Instance | None],
 ) -> Instance:
     """Store an instance without trying its URL. `before` is as `_check_name` returns it."""
     (entry, known), role = before, BACKEND if size is None else HOLDER
     with trio.CancelScope(shield=True):  # a client that leaves must not stop it halfway; every step has a deadline
         instance = replace(
-            known or Instance(await _new_oid(services), name, OWNER.oid, role=role, id=secrets.token_hex(8)),
+            known or Instance(await _new_oid(core), name, OWNER.oid, role=role, id=secrets.token_hex(8)),
             size=size or 0,
             is_detaching=False,
             host=address.host,
             port=address.port,
             database=address.database,
         )
-        index = await _change(services, instance, entry, instance)
-        await _store_url(services, instance, address, index if known is None else 0)
-    services.events.add("database.attached", f"attached {name} at {address.place} as a {role}")
+        index = await _change(core, instance, entry, instance)
+        await _store_url(core, instances, instance, address, index if known is None else 0)
+    core.events.add("database.attached", f"attached {name} at {address.place} as a {role}")
     return instance
 
 
-def _check_request(services: Services, name: str, size: int | None) -> None:
+def _check_request(core: NodeCore, name: str, size: int | None) -> None:
     if not re.fullmatch(ENGINE_NAME, name):
         # The name is not quoted, because a URL may have been given in its place.
         why = "a name has 1 to 40 lowercase letters, digits, hyphens or underscores, and starts with a letter"
         raise UsageError("invalid instance name", why=why)
     if size is not None and size < SIZE_MIN:
         raise UsageError(f"a size of {size} bytes is too small", why="the minimum is 1MB", hint="give a unit: 400MB")
-    mesh = services.ledger.state.mesh
+    mesh = core.ledger.state.mesh
     if mesh is not None and mesh.feature_level < SHARDS_LEVEL:
         raise UpgradeNeeded(
             "attaching an instance needs a newer version on every trusted node",
@@ -112,38 +121,38 @@ def _check_request(services: Services, name: str, size: int | None) -> None:
         )
 
 
-async def _check_name(services: Services, name: str, role: str, replaces: bool) -> tuple[int, Instance | None]:
+async def _check_name(instances: Instances, name: str, role: str, replaces: bool) -> tuple[int, Instance | None]:
     """Return the instance that is replaced and the index of its definition, or (0, None) for a new one."""
-    instances = await services.instances.read()
+    attached = await instances.read()
     if replaces:
-        if name not in instances:
+        if name not in attached:
             raise _not_found(name)
-        if (known := instances[name][1]).role != role:
+        if (known := attached[name][1]).role != role:
             raise ConflictError(f"{name} is attached as a {known.role}", hint="detach it to change its role")
-        return instances[name]
-    if name in instances:
+        return attached[name]
+    if name in attached:
         raise ConflictError(f"{name} is already attached", hint="add --replace to change its URL or size")
-    with services.instances.store.reading() as tables:
+    with instances.store.reading() as tables:
         is_taken = tables.connection.execute("SELECT 1 FROM names WHERE space = 'databases' AND name = ?", (name,)).get
     if is_taken:
         raise _taken(name)
-    if len(instances) >= INSTANCES_MAX:
+    if len(attached) >= INSTANCES_MAX:
         raise ExhaustedError(
             f"cannot attach {name}", why=f"the limit is {INSTANCES_MAX} instances", code="limit.instances"
         )
     return 0, None
 
 
-async def _new_oid(services: Services) -> int:
-    reserved = await propose(services.ledger, SQL.encode(Reserve(0, 1)), deadline=change_deadline(services))
+async def _new_oid(core: NodeCore) -> int:
+    reserved = await propose(core.ledger, SQL.encode(Reserve(0, 1)), deadline=change_deadline(core))
     return int(reserved.detail.split()[0])
 
 
-async def _change(services: Services, instance: Instance, before: int, new: Instance | None) -> int:
+async def _change(core: NodeCore, instance: Instance, before: int, new: Instance | None) -> int:
     """Commit a change of the record, and return its log index."""
     entry = change_entry(instance.oid, before, new)
     try:
-        return (await propose(services.ledger, entry, deadline=change_deadline(services), level=SHARDS_LEVEL)).index
+        return (await propose(core.ledger, entry, deadline=change_deadline(core), level=SHARDS_LEVEL)).index
     except FreecloudError as error:
         if error.stable_code == "sql.42P04":
             raise _taken(instance.name) from error
@@ -152,53 +161,55 @@ async def _change(services: Services, instance: Instance, before: int, new: Inst
         raise
 
 
-async def _store_url(services: Services, instance: Instance, address: Address, created_at: int) -> None:
+async def _store_url(
+    core: NodeCore, instances: Instances, instance: Instance, address: Address, created_at: int
+) -> None:
     """Store the URL. If that is refused, remove the record that was created at this log index, unless it is 0."""
-    ledger = services.ledger
+    ledger = core.ledger
     try:
-        record = services.instances.sealed.seal(instance.secret, address.url().encode())
-        await ledger.propose(PutSecret(record), deadline=change_deadline(services))
+        record = instances.sealed.seal(instance.secret, address.url().encode())
+        await ledger.propose(PutSecret(record), deadline=change_deadline(core))
     except FreecloudError as error:
         if created_at and (error.stable_code.startswith("limit.") or isinstance(error, ConflictError)):
-            await _change(services, instance, created_at, None)
+            await _change(core, instance, created_at, None)
             raise
         hint = f"run `freecloud db attach {instance.name}` again with --replace"
         raise FailedError(f"the URL of {instance.name} may not have been stored", why=str(error), hint=hint) from error
-    await ledger.read_barrier(deadline=change_deadline(services))
-    if all(each.id != instance.id for _, each in (await services.instances.read()).values()):
-        await _remove_secret(services, instance.secret)
+    await ledger.read_barrier(deadline=change_deadline(core))
+    if all(each.id != instance.id for _, each in (await instances.read()).values()):
+        await _remove_secret(core, instance.secret)
         raise ConflictError(f"another client detached {instance.name} at the same time")
 
 
-async def detach(services: Services, name: str) -> InstanceDetached:
+async def detach(core: NodeCore, instances: Instances, shards: Shards, name: str) -> InstanceDetached:
     """Remove an instance. A holder that still has shards is only marked; the caller repeats until they have moved."""
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    found = (await services.instances.read()).get(name)
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    found = (await instances.read()).get(name)
     if found is None:
         raise _not_found(name)
     entry, instance = found
-    if apps := apps_on_engine(services.ledger.state, name):
+    if apps := apps_on_engine(core.ledger.state, name):
         hint = "remove those apps, or deploy them with another `database`"
         raise RefusedError(
             f"cannot detach {name}", why=f"it is used by {', '.join(apps)}", hint=hint, code="instance.in-use"
         )
-    cluster = await services.shards.between_entries(services) if instance.role == HOLDER else None
+    cluster = await shards.between_entries() if instance.role == HOLDER else None
     if cluster is not None:
-        shards = await _count_shards(cluster, name)
+        remaining = await _count_shards(cluster, name)
         if not instance.is_detaching:
-            entry = await _change(services, instance, entry, replace(instance, is_detaching=True))
-            if not shards:
+            entry = await _change(core, instance, entry, replace(instance, is_detaching=True))
+            if not remaining:
                 await trio.sleep(SETTLE_S)
-                await services.ledger.read_barrier(deadline=change_deadline(services))
-                shards = await _count_shards(cluster, name)
-        if shards:
-            return {"name": name, "detached": False, "shards": shards, "warnings": []}
+                await core.ledger.read_barrier(deadline=change_deadline(core))
+                remaining = await _count_shards(cluster, name)
+        if remaining:
+            return {"name": name, "detached": False, "shards": remaining, "warnings": []}
     with trio.CancelScope(shield=True):
         warnings = [] if cluster is None else await _erase(cluster, instance)
-        await _remove_secret(services, ENGINE + name)
-        await _remove_secret(services, instance.secret)
-        await _change(services, instance, entry, None)
-    services.events.add("database.detached", f"detached {name}")
+        await _remove_secret(core, ENGINE + name)
+        await _remove_secret(core, instance.secret)
+        await _change(core, instance, entry, None)
+    core.events.add("database.detached", f"detached {name}")
     return {"name": name, "detached": True, "shards": 0, "warnings": warnings}
 
 
@@ -222,10 +233,10 @@ async def _erase(cluster: Cluster, instance: Instance) -> list[str]:
     return [f"rows may remain on the server: {answer}; run `DROP SCHEMA freecloud_{instance.id} CASCADE` there"]
 
 
-async def _remove_secret(services: Services, name: str) -> None:
-    if name in services.ledger.state.secrets:
+async def _remove_secret(core: NodeCore, name: str) -> None:
+    if name in core.ledger.state.secrets:
         with suppress(MissingError):  # a concurrent detach has removed it
-            await services.ledger.propose(RemoveSecret(name), deadline=change_deadline(services))
+            await core.ledger.propose(RemoveSecret(name), deadline=change_deadline(core))
 
 
 def _not_found(name: str) -> MissingError:

@@ -6,6 +6,7 @@ program, so it is loaded while the others hear of this node already.
 
 from __future__ import annotations
 
+from dataclasses import fields
 from functools import partial
 
 import trio
@@ -16,6 +17,7 @@ from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
 from daemon.cluster.handover import Succession
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
@@ -35,9 +37,11 @@ from daemon.files.s3.service import S3Service, with_buckets
 from daemon.local.confinement import Confinement
 from daemon.local.headroom import Headroom, disk_in_use
 from daemon.monitoring.alerts.service import AlertService
+from daemon.monitoring.alerts.sources import AlertSources
 from daemon.monitoring.events.replica_events import watch_replicas
 from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.collector import Collector
+from daemon.monitoring.metrics.families import read_sample
 from daemon.monitoring.metrics.recorder import Recorder
 from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
@@ -96,7 +100,7 @@ class Serving:
         self._ingress_runs = self._runs_apps = False
         self._make_apps()
         self._make_ingress()
-        self._filing = Filing(
+        self._storage = Filing(
             self._me,
             mesh.home,
             ledger=mesh.ledger,
@@ -124,9 +128,11 @@ class Serving:
         )
         self._database = self._make_database()
         self._metrics = self._make_metrics()
-        self._make_voices()
+        self._make_own_record()
         self.api_tls = ApiTls(mesh.config, mesh.identity, mesh.listeners.addresses)
-        self._api = self._make_api()
+        self._core = self._make_core()
+        self._make_features()
+        self._api = Api(self._make_services(mesh))
         self.parting = Parting(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
@@ -150,7 +156,7 @@ class Serving:
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._remote_apps.run)
         nursery.start_soon(self._leader.run)
-        tasks.start("autoscaling", partial(self._autoscaling.run, self._api.services))
+        tasks.start("autoscaling", self._autoscaling.run)
         views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
         tasks.start("replica events", partial(watch_replicas, views, wait, note))
         nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
@@ -166,7 +172,7 @@ class Serving:
 
     async def _start_ingress_late(self, nursery: trio.Nursery) -> None:
         await trio.sleep(READMISSION_S)
-        if not self._api.services.is_ending():
+        if not self._mesh.is_ending():
             await self._start_ingress(nursery)
 
     def _ingress_refusal(self) -> HttpRefused | None:
@@ -185,18 +191,11 @@ class Serving:
             await self._start_ingress(nursery)
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
-        await nursery.start(self._filing.run)
-        services, tasks = self._api.services, self._mesh.tasks
-        tasks.start("sleep", self._sleep.run)
+        await nursery.start(self._storage.run)
+        self._start_features()
         nursery.start_soon(self._sponsoring.run)
         nursery.start_soon(self._api.watch_members)
-        nursery.start_soon(self._vault_key.run)
-        tasks.start("keeper", partial(services.keeper.run, services))
-        tasks.start("export", partial(services.exports.run, services))
-        tasks.start("CDN", partial(services.cdn.run, services))
-        tasks.start("remotes", partial(services.remotes.run, services))
-        tasks.start("tracing", partial(follow_destinations, self._api))
-        await trio.lowlevel.checkpoint()
+        nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners
         await nursery.start(self.api_tls.run)
         tls = self.api_tls.choose if self.api_tls.is_enabled else None
@@ -210,18 +209,14 @@ class Serving:
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
         unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
-        self.parting.servers += [server, unix, await nursery.start(S3Service(self._api.services).run, listeners.s3)]
+        self.parting.servers += [server, unix, await nursery.start(self._s3.run, listeners.s3)]
         nursery.start_soon(self._database.run)
-        tasks.start("shards", partial(services.shards.run, services))
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         self._mesh.refusals.ask_limits(self._database.limits_hit)
         self._mesh.refusals.ask_reached(self._database.limits_reached)
         nursery.start_soon(Upkeep(self._mesh.store).run)
         nursery.start_soon(self._headroom.watch, self._mesh.ledger)
         nursery.start_soon(self._mesh.refusals.watch)
-        tasks.start("metrics", self._metrics.run)
-        tasks.start("alerts", partial(services.alerts.run, services))
-        tasks.start("backups", partial(services.backups.run, services))
 
     # --- apps -----------------------------------------------------------------------------------------------
 
@@ -261,7 +256,6 @@ class Serving:
             note=mesh.events.add,
             rebalance_after_s=mesh.config.limits.rebalance_after_s,
         )
-        self._autoscaling = AutoscalingService(mesh.server)
         self._remote_apps = RemoteApps(
             mesh.ledger, mesh.peers, mesh.server, mesh.views, self._exchange, mesh.secrets, mesh.pulse, mesh.events.add
         )
@@ -369,13 +363,13 @@ class Serving:
             self._runner,
             self._ingress,
             self._database,
-            self._filing.files,
-            self._filing.debts,
-            self._filing.chunks,
+            self._storage.files,
+            self._storage.debts,
+            self._storage.chunks,
         )
         return Recorder(collector, mesh.home.metrics, mesh.server, mesh.events.add)
 
-    def _make_voices(self) -> None:
+    def _make_own_record(self) -> None:
         mesh = self._mesh
         self._own = OwnRecord(
             mesh.config,
@@ -392,13 +386,11 @@ class Serving:
         )
         mesh.refusals.ask_limits(lambda: {"limit.record": self._own.too_large})
 
-    def _make_api(self) -> Api:
-        mesh = self._mesh
-        self._vault_key = UnlockedKey(lambda: mesh.ledger.state.vault.header, mesh.events.add, mesh.pulse.beat)
-        return Api(self._make_services(mesh))
+    # --- optional features and the API ----------------------------------------------------------------------
 
-    def _make_services(self, mesh: MeshSide) -> Services:
-        return Services(
+    def _make_core(self) -> NodeCore:
+        mesh = self._mesh
+        return NodeCore(
             config=mesh.config,
             home=mesh.home,
             headroom=self._headroom,
@@ -406,18 +398,70 @@ class Serving:
             addresses=mesh.listeners.addresses,
             api_tls=self.api_tls,
             peers=mesh.peers,
+            views=mesh.views,
+            ledger=mesh.ledger,
+            leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
+            keys=mesh.keys,
+            vault_key=UnlockedKey(lambda: mesh.ledger.state.vault.header, mesh.events.add, mesh.pulse.beat),
+            events=mesh.events,
+            refusals=mesh.refusals,
+            pulse=mesh.pulse,
+            tasks=mesh.tasks,
+            is_ending=mesh.is_ending,
+            started_at=trio.current_time(),
+            untrusted_state=self._sponsoring.state,
+        )
+
+    def _make_features(self) -> None:
+        core, mesh, server, storage = self._core, self._mesh, self._mesh.server, self._storage
+        self._read_sample = partial(
+            read_sample, core, storage.census, self._database, self._ingress, self._metrics, self._runner
+        )
+        self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
+        self._keeper = Keeper(core, self._sleep)
+        self._shards = Shards(core, mesh.store, self._shard_calls)
+        self._exports = Exports(core, self._read_sample, server)
+        self._cdn = Cdn(core, storage.files, server)
+        self._remotes = RemoteService(core, storage.files, mesh.groups, server, storage.copies)
+        self._versions = Versions(storage.files)
+        self._s3 = S3Service(core, self._cdn, storage.chunks, self._exports, storage.files, self._versions)
+        self._backups = BackupScheduler(core, self._jobs, server)
+        sources = AlertSources(
+            census=storage.census,
+            debts=storage.debts,
+            files=storage.files,
+            ingress=self._ingress,
+            own_record=self._own,
+            runner=self._runner,
+            shards=self._shards,
+            sleep=self._sleep,
+            backup_problem=self._backups.problem,
+        )
+        self._alerts = AlertService(core, self._exports, sources)
+
+    def _start_features(self) -> None:
+        tasks = self._mesh.tasks
+        tasks.start("sleep", self._sleep.run)
+        tasks.start("keeper", self._keeper.run)
+        tasks.start("export", self._exports.run)
+        tasks.start("tracing", partial(follow_destinations, self._api))
+        tasks.start("CDN", self._cdn.run)
+        tasks.start("remotes", self._remotes.run)
+        tasks.start("shards", self._shards.run)
+        tasks.start("metrics", self._metrics.run)
+        tasks.start("alerts", self._alerts.run)
+        tasks.start("backups", self._backups.run)
+
+    def _make_services(self, mesh: MeshSide) -> Services:
+        return Services(
+            **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
             gossip=mesh.gossip,
             address_book=mesh.address_book,
             own_record=self._own,
-            views=mesh.views,
-            ledger=mesh.ledger,
             groups=mesh.groups,
             group_recovery=mesh.group_recovery,
             succession=Succession(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
-            leaders_clock=LeadersClock(mesh.ledger, mesh.peers, mesh.server, wall_ms),
-            keys=mesh.keys,
-            vault_key=self._vault_key,
-            keeper=Keeper(),
+            keeper=self._keeper,
             bundles=self._bundles,
             bundle_exchange=self._exchange,
             scheduler=self._scheduler,
@@ -427,34 +471,29 @@ class Serving:
             exec=self._exec,
             ingress=self._ingress,
             domains=self._domains,
-            files=self._filing.files,
-            chunks=self._filing.chunks,
-            debts=self._filing.debts,
-            census=self._filing.census,
-            versions=Versions(self._filing.files),
+            files=self._storage.files,
+            chunks=self._storage.chunks,
+            debts=self._storage.debts,
+            census=self._storage.census,
+            versions=self._versions,
             database=self._database,
-            shards=Shards(mesh.store, self._shard_calls),
+            shards=self._shards,
             instances=self._instances,
-            expirer=self._filing.expirer,
-            rekey=self._filing.rekey,
-            reclaim=self._filing.reclaim,
+            expirer=self._storage.expirer,
+            rekey=self._storage.rekey,
+            reclaim=self._storage.reclaim,
             sponsoring=self._sponsoring,
             sleep=self._sleep,
-            guest_copies=self._filing.guest_copies,
+            guest_copies=self._storage.guest_copies,
             jobs=self._jobs,
-            metrics=self._metrics,
-            alerts=AlertService(),
-            remotes=RemoteService(mesh.server, self._filing.copies),
-            exports=Exports(mesh.server),
-            cdn=Cdn(mesh.server),
-            backups=BackupScheduler(mesh.server),
-            events=mesh.events,
-            refusals=mesh.refusals,
-            pulse=mesh.pulse,
-            tasks=mesh.tasks,
+            read_sample=self._read_sample,
+            alerts=self._alerts,
+            remotes=self._remotes,
+            exports=self._exports,
+            cdn=self._cdn,
+            backups=self._backups,
             sandbox=self._confinement.probed.rung,
             sandbox_report=self._confinement.report,
             not_named=mesh.not_named,
             stop=mesh.stop,
-            is_ending=mesh.is_ending,
         )

@@ -86,5 +86,6 @@ def test_a_span_has_bounded_text_and_no_method_of_the_clients_invention() -> Non
 
 
 def test_a_node_without_a_destination_imports_no_tracing() -> None:
-    code = "import sys, daemon.startup.node, query.process; print([name for name in sys.modules if 'mesh.tracing' in name])"
+    code = "import sys, daemon.startup.app_wiring, daemon.startup.node, query.process\n"
+    code += "print([name for name in sys.modules if 'mesh.tracing' in name])"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "[]\n"

@@ -10,10 +10,10 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_document, by_name
-from daemon.apps.replicas import report_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
 from daemon.documents.apps import ExecLine
+from daemon.monitoring.replicas import report_of
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from gossip.record import ReplicaHealth
@@ -75,7 +75,7 @@ def _chosen(
 
 
 def _is_healthy(services: Services, assignment: Assignment) -> bool:
-    report, _ = report_of(services, assignment)
+    report, _ = report_of(services, services.runner, assignment)
     is_alive = observed(services, assignment.node).state == "alive"
     return is_alive and report is not None and report.health is ReplicaHealth.HEALTHY
 

@@ -86,8 +86,8 @@ async def plan_app(call: Call) -> Plan:
     if manifest.bucket:
         from daemon.files.s3.apps import check_bucket, plan_bucket
 
-        await check_bucket(call.services, call.principal, manifest)
-        steps = await plan_bucket(call.services, manifest)
+        await check_bucket(call.services, call.services.scheduler, call.principal, manifest)
+        steps = await plan_bucket(call.services, call.services.files, manifest)
     plan = await call.services.scheduler.plan(text, deadline=change_deadline(call.services))
     steps += [{"sign": step.sign, "text": step.text} for step in plan.steps]
     return {"steps": steps, "reasons": list(plan.reasons)}

@@ -17,7 +17,6 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_document
-from daemon.apps.replicas import replica_document, report_of
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import observed
@@ -26,6 +25,7 @@ from daemon.documents.apps import (
     Outcome,
 )
 from daemon.edge.gateway.urls import exposure_warnings
+from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import ConflictError, FreecloudError, MissingError
@@ -58,7 +58,7 @@ async def deploy_app(call: Call) -> Lines[DeployLine]:
     if manifest.bucket:
         from daemon.files.s3.apps import check_bucket
 
-        await check_bucket(call.services, call.principal, manifest)
+        await check_bucket(call.services, call.services.scheduler, call.principal, manifest)
     return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], emit))
 
 
@@ -76,7 +76,9 @@ async def _deploy(services: Services, manifest_text: str, bundle: str, emit: Emi
     if manifest.bucket:
         from daemon.files.s3.apps import open_bucket
 
-        notices += await open_bucket(services, manifest, manifest_text, deadline=deadline)
+        notices += await open_bucket(
+            services, services.files, services.scheduler, manifest, manifest_text, deadline=deadline
+        )
     secrets = app_secrets_of(services)
     await secrets.promote(name, deadline=deadline)
     if not manifest.untrusted and (pending := secrets.pending(name)):
@@ -212,7 +214,7 @@ class _Rollout:
 
     def _has_failed(self, assignment: Assignment) -> bool:
         """Check whether a replica of the release cannot start, or was taken from its node."""
-        report, _ = report_of(self._services, assignment)
+        report, _ = report_of(self._services, self._services.runner, assignment)
         is_placed = assignment.replica_id in self._services.ledger.state.assignments
         return not is_placed or (report is not None and report.detail.startswith(CANNOT_START))
 
@@ -289,7 +291,7 @@ def _placed(services: Services, name: str, release: int) -> list[Assignment]:
 def _is_preparing(services: Services, name: str, release: int) -> bool:
     """Whether a node that is heard does; the last word of a dead one would have a deploy followed for ever."""
     for assignment in _placed(services, name, release):
-        report, _ = report_of(services, assignment)
+        report, _ = report_of(services, services.runner, assignment)
         is_heard = observed(services, assignment.node).state in ("alive", "suspect")
         is_waking = services.sleep.status(assignment.node) == "waking"
         if is_waking or (is_heard and report is not None and is_preparing(report)):
@@ -301,7 +303,10 @@ def _progress(services: Services, app: App) -> str:
     """Count the healthy replicas, and name the stages of the others."""
     stages = []
     for assignment in _placed(services, app.name, app.current):
-        health, (report, _) = replica_document(services, assignment)["health"], report_of(services, assignment)
+        health, (report, _) = (
+            replica_document(services, services.runner, services.sleep, assignment)["health"],
+            report_of(services, services.runner, assignment),
+        )
         stage = report.detail if health == "starting" and report and is_preparing(report) else health
         if services.sleep.is_resting(assignment.node):
             stage = "waking its node"
@@ -315,7 +320,7 @@ def _progress(services: Services, app: App) -> str:
 def _obstacle(services: Services, app: App) -> str:
     """Return what holds the rollout up: a replica's failure, or the lack of a node for the next one."""
     placed = _placed(services, app.name, app.current)
-    reports = [report for each in placed if (report := report_of(services, each)[0]) is not None]
+    reports = [report for each in placed if (report := report_of(services, services.runner, each)[0]) is not None]
     for report in reports:
         if problem := problem_of(report):
             return f"{report.replica_id}: {problem}"

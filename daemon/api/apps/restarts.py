@@ -5,10 +5,10 @@ from __future__ import annotations
 import trio
 
 from daemon.api.services import Services
-from daemon.apps.replicas import replica_document, report_of
 from daemon.base.clock import deadline_in
 from daemon.cluster.member_status import observed
 from daemon.documents.apps import Replica, RestartLine
+from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
 from mesh.errors import MissingError
 from scheduler.manifest.manifest import decode_manifest
@@ -27,8 +27,12 @@ class _Progress:
         manifest = decode_manifest(state.releases[name, app.current].manifest)
         placed = [each for each in state.assignments.values() if each.app == name and each.node not in state.outs]
         new = [each for each in placed if each.index > index]
-        replicas = [replica_document(services, each) for each in new]
-        reports = [report_of(services, each)[0] for each in new if observed(services, each.node).state == "alive"]
+        replicas = [replica_document(services, services.runner, services.sleep, each) for each in new]
+        reports = [
+            report_of(services, services.runner, each)[0]
+            for each in new
+            if observed(services, each.node).state == "alive"
+        ]
         self.wanted = wanted(app, manifest)
         self.healthy = min(sum(replica["health"] == "healthy" for replica in replicas), self.wanted)
         self.is_done = self.healthy == self.wanted and len(new) == len(placed)

@@ -36,7 +36,7 @@ async def read_state(call: Call) -> Lines[BackupRecord]:
     _require_local(call)
     from daemon.backup.saving import read_section
 
-    records = await read_section(call.services, call.query("section"))
+    records = await read_section(call.services, call.services.files, call.services.instances, call.query("section"))
 
     async def produce(emit: Emit[BackupRecord]) -> None:
         for kind, fields in records:
@@ -59,17 +59,28 @@ async def read_bundle(call: Call) -> Content:
 
 async def restore_record(call: Call) -> RecordRestored:
     _require_local(call)
+    from daemon.backup.context import RestoreContext
     from daemon.backup.restoring import restore
 
     record = await json_of(call, RECORD)
-    return {"warnings": await restore(call.services, record["kind"], record["fields"])}
+    services = call.services
+    context = RestoreContext(
+        services,
+        services.app_databases,
+        services.bundle_exchange,
+        services.bundles,
+        services.cdn,
+        services.files,
+        services.instances,
+    )
+    return {"warnings": await restore(context, record["kind"], record["fields"])}
 
 
 async def show_target(call: Call) -> RestoreTarget:
     _require_local(call)
     from daemon.backup import target
 
-    return await target.describe(call.services)
+    return await target.describe(call.services, call.services.instances)
 
 
 async def begin_restore(call: Call) -> RestoreTarget:
@@ -77,14 +88,16 @@ async def begin_restore(call: Call) -> RestoreTarget:
     from daemon.backup import target
 
     wanted = await json_of(call, BEGIN)
-    return await target.begin(call.services, wanted["archive_id"], wanted.get("finished") or "")
+    return await target.begin(
+        call.services, call.services.instances, wanted["archive_id"], wanted.get("finished") or ""
+    )
 
 
 async def finish_restore(call: Call) -> RestoreTarget:
     _require_local(call)
     from daemon.backup import target
 
-    return await target.finish(call.services)
+    return await target.finish(call.services, call.services.instances)
 
 
 def _require_local(call: Call) -> None:

@@ -27,7 +27,7 @@ SET = schema(
 async def show_schedule(call: Call) -> State:
     from daemon.backup.schedule import management
 
-    return await management.show_schedule(call.services)
+    return await management.show_schedule(call.services, call.services.backups)
 
 
 async def set_schedule(call: Call) -> State:

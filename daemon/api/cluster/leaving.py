@@ -122,7 +122,7 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
     beside = [others.intersection(holders) for holders in held if member.node_id in holders]
     partitions = sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
     groups = len(list(_moving_from(services, member)))
-    shards = services.shards.left_on(services, member)
+    shards = services.shards.left_on(member)
     return {
         "name": member.name,
         "replicas": replicas,
@@ -154,7 +154,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
         relies_on |= _leave_the_files(services, member, knows_all=not unknown)
         relies_on |= await _leave_the_pieces(services, member)
-        relies_on |= await services.shards.check_removal(services, member)
+        relies_on |= await services.shards.check_removal(member)
         relies_on |= await _leave_the_groups(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     notices = removal_notices(services.ledger.state, member)

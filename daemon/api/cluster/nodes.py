@@ -10,7 +10,6 @@ from daemon.api.cluster.upgrade import upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import by_name, node_document
-from daemon.apps.replicas import replica_document
 from daemon.base.clock import deadline_in, when
 from daemon.cluster.discovery.address_book import address_as_typed
 from daemon.cluster.invites import check_invite, make_invite
@@ -28,6 +27,7 @@ from daemon.documents.nodes import (
     Observation,
 )
 from daemon.edge.hosted import MEMBERS
+from daemon.monitoring.replicas import replica_document
 from daemon.web.validation import schema
 from gossip.messages import StreamProbe
 from gossip.service import STREAM_PROBE
@@ -60,7 +60,12 @@ async def list_replicas(call: Call) -> NodeReplicas:
     member = find_member(services, call.path("name"))
     placed = [each for each in services.ledger.state.assignments.values() if each.node == member.node_id]
     placed.sort(key=lambda each: (each.app, each.index))
-    return {"name": member.name, "replicas": [{**replica_document(services, each), "app": each.app} for each in placed]}
+    return {
+        "name": member.name,
+        "replicas": [
+            {**replica_document(services, services.runner, services.sleep, each), "app": each.app} for each in placed
+        ],
+    }
 
 
 async def why_node(call: Call) -> NodeStory:
@@ -113,6 +118,7 @@ async def create_invite(call: Call) -> Invite:
     check_invite(uses=wanted["uses"], life_ms=wanted["life_ms"])
     token, invite = make_invite(
         services,
+        services.gossip,
         uses=wanted["uses"],
         labels=tuple(sorted(labels_of(wanted.get("labels") or []).items())),
         trusted=not wanted.get("untrusted"),

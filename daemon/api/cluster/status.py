@@ -86,7 +86,7 @@ def status_document(services: Services) -> Status:
     if services.alerts.monitor is not None:
         from daemon.monitoring.alerts.documents import add_alerts
 
-        add_alerts(services, status)
+        add_alerts(services, services.alerts, services.exports, status)
     return status
 
 
@@ -242,7 +242,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(_node_warnings(services))
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
     found.extend(sleep_warnings(state, services.sleep))
-    found.extend(services.keeper.warnings(services))
+    found.extend(services.keeper.warnings())
     found.extend(restore_warnings(state))
     found.extend(services.backups.warnings())
     found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
@@ -250,7 +250,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:
         found.append(f"the SQL database is unavailable on this node: its process exited ({trouble})")
-    found.extend(services.shards.warnings(services))
+    found.extend(services.shards.warnings())
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
         what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"

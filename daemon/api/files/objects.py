@@ -96,7 +96,7 @@ async def put_object(call: Call) -> ObjectDocument:
         await files.refresh(bucket)
         conditions = pinned(headers, files.known(files.bucket(bucket), key))
     upload = Upload(content_type, fields, *conditions, size_bytes=int(headers.get("content-length", "0")))
-    await check_room(call.services, upload.size_bytes)
+    await check_room(call.services, call.services.chunks, call.services.files, upload.size_bytes)
     digests = digests_of(headers)
     body = checked(_body_of(call), digests) if digests else _body_of(call)
     told = document(await call.services.files.put(bucket, key, body, upload, change_s=CHANGE_S))

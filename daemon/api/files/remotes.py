@@ -43,7 +43,9 @@ async def set_cap(call: Call) -> RemoteSettings:
 async def remove_remote(call: Call) -> RemoteRemoved:
     from daemon.files.remotes import management
 
-    return await management.remove_remote(call.services, call.path("name"), call.is_set("keep_credential"))
+    return await management.remove_remote(
+        call.services, call.services.remotes, call.path("name"), call.is_set("keep_credential")
+    )
 
 
 PATH = "/v1/remotes"

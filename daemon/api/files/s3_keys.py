@@ -28,7 +28,9 @@ async def list_keys(call: Call) -> S3Keys:
 async def create_key(call: Call) -> NewS3Key:
     from daemon.files.s3 import management
 
-    return await management.create_key(call.services, await json_of(call, CREATE), call.headers.get("host", ""))
+    return await management.create_key(
+        call.services, call.services.files, await json_of(call, CREATE), call.headers.get("host", "")
+    )
 
 
 async def remove_key(call: Call) -> S3KeyRemoved:

@@ -182,7 +182,7 @@ async def import_version(call: Call) -> VersionImported:
         await _finish(call, body)
         done = await files.change(name, entry(None), change_deadline(call.services))
     else:
-        await check_room(call.services, size_bytes)
+        await check_room(call.services, call.services.chunks, call.services.files, size_bytes)
         _, done = await files.store(bucket, write, lambda _, content: entry(content), change_s=CHANGE_S)
     return {"imported": done.detail == IMPORTED}
 

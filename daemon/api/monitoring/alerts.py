@@ -10,7 +10,7 @@ from daemon.web.validation import schema
 async def list_alerts(call: Call) -> Alerts:
     from daemon.monitoring.alerts.documents import alerts_document
 
-    return alerts_document(call.services, with_resolved=call.is_set("all"))
+    return alerts_document(call.services, call.services.alerts, call.services.exports, with_resolved=call.is_set("all"))
 
 
 QUERY = schema((), all="boolean")

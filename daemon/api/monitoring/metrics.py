@@ -34,7 +34,7 @@ async def get_prometheus_metrics(call: Call) -> Content:
     await trio.to_thread.run_sync(importlib.import_module, "prometheus_client")  # too slow for the event loop
     from daemon.monitoring.metrics.prometheus import scrape
 
-    return await scrape(call.services)
+    return await scrape(call.services.exports, call.services.read_sample)
 
 
 OPERATIONS = (

@@ -31,13 +31,13 @@ async def list_destinations(call: Call) -> Destinations:
 async def add_destination(call: Call) -> DestinationChanged:
     from daemon.monitoring.export import management
 
-    return await management.add_destination(call.services, await json_of(call, ADD))
+    return await management.add_destination(call.services, call.services.exports, await json_of(call, ADD))
 
 
 async def remove_destination(call: Call) -> DestinationChanged:
     from daemon.monitoring.export import management
 
-    return await management.remove_destination(call.services, call.path("name"))
+    return await management.remove_destination(call.services, call.services.exports, call.path("name"))
 
 
 async def send_tests(call: Call) -> ExportTests:

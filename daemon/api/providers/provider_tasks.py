@@ -15,19 +15,19 @@ async def start_task(call: Call) -> ProviderTask:
     from daemon.providers.keeper.tasks import checked_request
 
     request = checked_request(await json_of(call, START))
-    return call.services.keeper.tasks(call.services).start(request, call.principal.name)
+    return call.services.keeper.tasks().start(request, call.principal.name)
 
 
 async def list_tasks(call: Call) -> ProviderTasks:
-    return {"tasks": call.services.keeper.tasks(call.services).documents()}
+    return {"tasks": call.services.keeper.tasks().documents()}
 
 
 async def show_task(call: Call) -> ProviderTask:
-    return call.services.keeper.tasks(call.services).document(call.path("id"))
+    return call.services.keeper.tasks().document(call.path("id"))
 
 
 async def remove_task(call: Call) -> ProviderTask:
-    return await call.services.keeper.tasks(call.services).remove(call.path("id"))
+    return await call.services.keeper.tasks().remove(call.path("id"))
 
 
 TASKS, TASK = "/v1/provider-tasks", "/v1/provider-tasks/{id}"

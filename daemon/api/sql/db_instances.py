@@ -36,13 +36,15 @@ async def attach_instance(call: Call) -> InstanceAttached:
     if (wanted["role"], size is None) not in (("database", True), ("holder", False)):
         raise UsageError("role must be `database` without size_bytes, or `holder` with size_bytes")
     address = parse_url(wanted["url"], wanted.get("ca") or "")
-    return await attach(call.services, wanted["name"], address, size, bool(wanted.get("replace")))
+    return await attach(
+        call.services, call.services.instances, wanted["name"], address, size, bool(wanted.get("replace"))
+    )
 
 
 async def detach_instance(call: Call) -> InstanceDetached:
     from daemon.sql.attaching import detach
 
-    return await detach(call.services, call.path("name"))
+    return await detach(call.services, call.services.instances, call.services.shards, call.path("name"))
 
 
 OPERATIONS = (

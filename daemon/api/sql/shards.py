@@ -28,7 +28,7 @@ async def list_shards(call: Call) -> Shards:
         raise UsageError(
             "parameter 'table' must be the oid of a table", hint="find it with SELECT 'NAME'::regclass::oid"
         )
-    if (found := await overview(call.services, int(table))) is None:
+    if (found := await overview(call.services.shards, int(table))) is None:
         return {"holders": [], "shards": [], "buffer": None, "warnings": []}
     return {
         "holders": [_holder(holder) for holder in found.holders],
@@ -74,7 +74,9 @@ async def pin_shard(call: Call) -> ShardPinned:
     from daemon.sql.shards.operations import pin
 
     wanted = await json_of(call, PIN)
-    names = await pin(call.services, wanted["name"], wanted["holders"], deadline=change_deadline(call.services))
+    names = await pin(
+        call.services, call.services.shards, wanted["name"], wanted["holders"], deadline=change_deadline(call.services)
+    )
     return {"name": wanted["name"], "pinned": list(names)}
 
 
@@ -86,7 +88,11 @@ async def forget_shards(call: Call) -> ShardsForgotten:
     if bool(wanted.get("shards")) == bool(wanted.get("lost")):
         raise UsageError("give either a list in `shards`, or `lost: true`")
     deadline = change_deadline(call.services) + ASK_S  # a silent holder is waited for first
-    return {"shards": list(await forget(call.services, wanted.get("shards") or None, deadline=deadline))}
+    return {
+        "shards": list(
+            await forget(call.services, call.services.shards, wanted.get("shards") or None, deadline=deadline)
+        )
+    }
 
 
 OPERATIONS = (

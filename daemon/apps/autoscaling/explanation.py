@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from daemon.api.services import Services
 from daemon.apps.autoscaling.messages import ReadStatus, StatusReply, call_leader
 from daemon.apps.autoscaling.settings import autoscale_settings
 from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
 from daemon.documents.apps import AppReasons, Autoscaler
 from mesh.errors import FreecloudError
 from scheduler.autoscaling.signals import Reading, Signal, describe, show_cooldown
@@ -14,17 +14,17 @@ from scheduler.manifest.manifest import Manifest, show_size
 STATUS_S = 1.0
 
 
-async def read_autoscaler(services: Services, app: str) -> Autoscaler:
+async def read_autoscaler(core: NodeCore, app: str) -> Autoscaler:
     """Return the recorded changes of an app, with the leader's current signals if it responds."""
-    return _document(services, app, await _read_status(services, app))
+    return _document(core, app, await _read_status(core, app))
 
 
-async def explain(services: Services, app: str, manifest: Manifest, lines: list[str]) -> AppReasons:
+async def explain(core: NodeCore, app: str, manifest: Manifest, lines: list[str]) -> AppReasons:
     """Add the settings, the signals and each change to the explanation of an autoscaled app."""
     settings = manifest.autoscale
     assert settings is not None
-    status = await _read_status(services, app)
-    document = _document(services, app, status)
+    status = await _read_status(core, app)
+    document = _document(core, app, status)
     added = [
         f"{settings.min} to {settings.max} replicas, cooldown {show_cooldown(settings)}",
         *(_signal_line(reading, manifest) for reading in status.readings),
@@ -38,17 +38,17 @@ async def explain(services: Services, app: str, manifest: Manifest, lines: list[
     }
 
 
-async def _read_status(services: Services, app: str) -> StatusReply:
-    leader = services.ledger.leader
+async def _read_status(core: NodeCore, app: str) -> StatusReply:
+    leader = core.ledger.leader
     if leader is None:
         return StatusReply((), ("the number of replicas cannot change while the mesh has no leader",))
     try:
-        return await call_leader(services.peers, leader, ReadStatus(app), StatusReply, STATUS_S)
+        return await call_leader(core.peers, leader, ReadStatus(app), StatusReply, STATUS_S)
     except FreecloudError as error:
         return StatusReply((), (f"cannot read the signals from the leader: {error.what}",))
 
 
-def _document(services: Services, app: str, status: StatusReply) -> Autoscaler:
+def _document(core: NodeCore, app: str, status: StatusReply) -> Autoscaler:
     return {
         "signals": [
             {
@@ -62,7 +62,7 @@ def _document(services: Services, app: str, status: StatusReply) -> Autoscaler:
         "notes": list(status.notes),
         "changes": [
             {"at": when(each.time_ms), "before": each.before, "after": each.after, "reason": each.reason}
-            for each in reversed(services.ledger.state.autoscale.changes(app))
+            for each in reversed(core.ledger.state.autoscale.changes(app))
         ],
     }
 

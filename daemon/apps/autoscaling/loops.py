@@ -8,27 +8,29 @@ import trio
 
 from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
-from daemon.api.services import Services
 from daemon.apps.autoscaling.messages import AUTOSCALING, ReadStatus, Receipt, Report, StatusReply, call_leader
 from daemon.apps.autoscaling.service import autoscaled_apps, wait_for_apps
+from daemon.cluster.core import NodeCore
 from gossip.record import ReplicaHealth
 from mesh.errors import ConflictError, FreecloudError, MissingError, ProtocolError
 from mesh.names import NodeId
+from scheduler.agent.runner import Runner
 from scheduler.agent.usage import UsageMeter
 from scheduler.autoscaling.autoscaler import Autoscaler
 from scheduler.autoscaling.reports import ReportBuilder
 from scheduler.autoscaling.signals import REPORT_S, AppLoad, ReplicaUsage, timing_of
+from scheduler.ingress.ingress import Ingress
 from scheduler.manifest.manifest import Autoscaling
 from scheduler.planning.cluster_view import look
 
 PROPOSE_S = 5.0
 
 
-async def run_loops(services: Services, leader: Leader) -> None:
+async def run_loops(core: NodeCore, ingress: Ingress, runner: Runner, leader: Leader) -> None:
     """Run both loops. They do not wake while no app autoscales."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leader.run)
-        nursery.start_soon(_Reporter(services).run)
+        nursery.start_soon(_Reporter(core, ingress, runner).run)
 
 
 def _interval_s(apps: Mapping[str, Autoscaling]) -> float:
@@ -36,8 +38,10 @@ def _interval_s(apps: Mapping[str, Autoscaling]) -> float:
 
 
 class _Reporter:
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, ingress: Ingress, runner: Runner) -> None:
+        self._core = core
+        self._ingress = ingress
+        self._runner = runner
         self._meter = UsageMeter()
         self._builder = ReportBuilder()
         self._was_healthy: set[str] = set()
@@ -45,13 +49,13 @@ class _Reporter:
     async def run(self) -> None:
         taken_at = trio.current_time()
         while True:
-            if not (apps := autoscaled_apps(self._services.ledger.state)):
-                apps = await wait_for_apps(self._services)
+            if not (apps := autoscaled_apps(self._core.ledger.state)):
+                apps = await wait_for_apps(self._core)
                 taken_at = trio.current_time()
             await trio.sleep_until(taken_at + _interval_s(apps))
             usage = await self._read_usage(apps)
             now = trio.current_time()
-            loads = self._builder.build(self._services.ingress.demands.take(now), usage, now - taken_at)
+            loads = self._builder.build(self._ingress.demands.take(now), usage, now - taken_at)
             taken_at = now
             if loads and await self._send(loads):
                 self._builder.confirm(loads)
@@ -61,7 +65,7 @@ class _Reporter:
 
         A replica counts only if it was healthy at the previous reading too, which leaves out the cost of starting.
         """
-        replicas = [each for each in self._services.runner.replicas() if each.plan.app in apps]
+        replicas = [each for each in self._runner.replicas() if each.plan.app in apps]
         usage: dict[str, list[ReplicaUsage]] = {each.plan.app: [] for each in replicas}
         healthy = {each.plan.replica_id for each in replicas if each.report.health is ReplicaHealth.HEALTHY}
         steady, self._was_healthy = healthy & self._was_healthy, healthy
@@ -74,11 +78,11 @@ class _Reporter:
 
     async def _send(self, loads: tuple[AppLoad, ...]) -> bool:
         """Return whether the leader took the report. If not, it counts this node as silent, and `apps why` says so."""
-        leader = self._services.ledger.leader
+        leader = self._core.ledger.leader
         if leader is None:
             return False
         try:
-            return (await call_leader(self._services.peers, leader, Report(loads), Receipt, REPORT_S)).is_accepted
+            return (await call_leader(self._core.peers, leader, Report(loads), Receipt, REPORT_S)).is_accepted
         except FreecloudError:
             return False
 
@@ -86,24 +90,24 @@ class _Reporter:
 class Leader:
     """Runs the autoscaler while this node leads."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
-        self._ledger = services.ledger
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
+        self._ledger = core.ledger
         self._autoscaler = Autoscaler()
 
     async def run(self) -> None:
-        await while_leading(self._ledger, self._services.pulse.reader(), self._lead)
+        await while_leading(self._ledger, self._core.pulse.reader(), self._lead)
 
     async def _lead(self, term: Term) -> None:
-        services = self._services
+        core = self._core
         self._autoscaler = Autoscaler()
         while term.is_current() and (apps := autoscaled_apps(self._ledger.state)):
             now, state = trio.current_time(), self._ledger.state
-            view = look(now, state, services.views.view())
+            view = look(now, state, core.views.view())
             await self._propose(self._autoscaler.evaluate(view, state.autoscale.changes))
             await trio.sleep_until(now + _interval_s(apps))
         self._autoscaler = Autoscaler()
-        await wait_for_apps(services)
+        await wait_for_apps(core)
 
     async def _propose(self, entries: list[Autoscale]) -> None:
         deadline = trio.current_time() + PROPOSE_S
@@ -113,7 +117,7 @@ class Leader:
             except (ConflictError, MissingError):
                 continue  # the app has changed, and the next evaluation sees that
             except FreecloudError as error:
-                self._services.events.add("scheduler.refused", f"cannot scale {entry.app}: {error}")
+                self._core.events.add("scheduler.refused", f"cannot scale {entry.app}: {error}")
                 return
 
     def serve(self, node: NodeId, payload: bytes) -> bytes:

@@ -14,8 +14,10 @@ from scheduler.manifest.manifest import Autoscaling, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
-    from daemon.api.services import Services
     from daemon.apps.autoscaling.loops import Leader
+    from daemon.cluster.core import NodeCore
+    from scheduler.agent.runner import Runner
+    from scheduler.ingress.ingress import Ingress
 
 ENVELOPE = Codec()
 
@@ -32,16 +34,19 @@ CALL_LEADER = Method("autoscale.call", Envelope, Envelope, ENVELOPE, Role.TRUSTE
 
 
 class AutoscalingService:
-    def __init__(self, server: RpcServer) -> None:
+    def __init__(self, core: NodeCore, ingress: Ingress, runner: Runner, server: RpcServer) -> None:
+        self._core = core
+        self._ingress = ingress
+        self._runner = runner
         self._leader: Leader | None = None
         server.register(CALL_LEADER, self._serve)
 
-    async def run(self, services: Services) -> None:
-        await wait_for_apps(services)
+    async def run(self) -> None:
+        await wait_for_apps(self._core)
         from daemon.apps.autoscaling.loops import Leader, run_loops
 
-        self._leader = Leader(services)
-        await run_loops(services, self._leader)
+        self._leader = Leader(self._core)
+        await run_loops(self._core, self._ingress, self._runner, self._leader)
 
     async def _serve(self, caller: Caller, request: Envelope) -> Envelope:
         if self._leader is None:
@@ -49,10 +54,10 @@ class AutoscalingService:
         return Envelope(self._leader.serve(caller.node_id, request.payload))
 
 
-async def wait_for_apps(services: Services) -> dict[str, Autoscaling]:
+async def wait_for_apps(core: NodeCore) -> dict[str, Autoscaling]:
     """Return the settings of the autoscaled apps, as soon as there is one."""
-    while not (apps := autoscaled_apps(services.ledger.state)):
-        await services.pulse.wait_after(services.pulse.count)
+    while not (apps := autoscaled_apps(core.ledger.state)):
+        await core.pulse.wait_after(core.pulse.count)
     return apps
 
 

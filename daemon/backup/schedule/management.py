@@ -9,14 +9,14 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import MemberStatus
-from daemon.api.services import Services
 from daemon.backup.schedule.process import CHECK_S, check_destination
 from daemon.backup.schedule.records import Record, Schedule
 from daemon.backup.schedule.runner import node_name
-from daemon.backup.schedule.service import CHECK, RECORD, Check
+from daemon.backup.schedule.service import CHECK, RECORD, BackupScheduler, Check
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import begun
 from daemon.base.clock import deadline_in, when
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.cluster.member_status import find_member
 from daemon.documents.backup_schedule import BackupSchedule, BackupScheduleState
@@ -34,40 +34,40 @@ SCHEDULE_BYTES_MAX = 32 * 1024
 KEY = re.compile(r"[0-9]{1,7}:[0-9]{1,2}:[0-9a-f]{32}:[0-9a-f]{64}")
 
 
-async def show_schedule(services: Services) -> BackupScheduleState:
-    record = read_record(services)
-    return {"schedule": _document(services, record, services.backups.problem()) if record else None}
+async def show_schedule(core: NodeCore, backups: BackupScheduler) -> BackupScheduleState:
+    record = read_record(core)
+    return {"schedule": _document(core, record, backups.problem()) if record else None}
 
 
-async def set_schedule(services: Services, request: dict[str, Any]) -> BackupScheduleState:
+async def set_schedule(core: NodeCore, request: dict[str, Any]) -> BackupScheduleState:
     """Test the destination from the node that will use it, and replace the schedule unless this is a dry run."""
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    if (mesh := services.ledger.state.mesh) is None or mesh.feature_level < SCHEDULE_LEVEL:
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    if (mesh := core.ledger.state.mesh) is None or mesh.feature_level < SCHEDULE_LEVEL:
         raise UpgradeNeeded("this mesh does not support scheduled backups", hint="upgrade every node")
-    schedule, is_dry = _schedule_of(services, request), bool(request.get("dry_run"))
+    schedule, is_dry = _schedule_of(core, request), bool(request.get("dry_run"))
     if not is_dry and not KEY.fullmatch(schedule.key):
         raise UsageError("field 'key' is not an archive key", hint="use `freecloud backup schedule set`")
-    marker = await _check(services, schedule, is_dry=is_dry)
-    schedule = replace(schedule, marker=marker, set_ms=await services.leaders_clock.now_ms())
+    marker = await _check(core, schedule, is_dry=is_dry)
+    schedule = replace(schedule, marker=marker, set_ms=await core.leaders_clock.now_ms())
     record = begun(schedule, None)
     if not is_dry:
-        record = await change_record(services, lambda old: begun(schedule, old)) or record
-        services.events.add("backup.scheduled", f"backups to {schedule.location} are scheduled")
-    return {"schedule": _document(services, record, "")}
+        record = await change_record(core, lambda old: begun(schedule, old)) or record
+        core.events.add("backup.scheduled", f"backups to {schedule.location} are scheduled")
+    return {"schedule": _document(core, record, "")}
 
 
-async def remove_schedule(services: Services) -> BackupScheduleState:
-    ledger, deadline = services.ledger, change_deadline(services)
+async def remove_schedule(core: NodeCore) -> BackupScheduleState:
+    ledger, deadline = core.ledger, change_deadline(core)
     await ledger.read_barrier(deadline=deadline)
     if RECORD not in ledger.state.secrets:
         raise MissingError("this mesh has no backup schedule")
     committed = await ledger.propose(RemoveSecret(RECORD), deadline=deadline)
     await ledger.wait_index(committed.index, deadline=deadline)
-    services.events.add("backup.unscheduled", "the backup schedule was removed")
+    core.events.add("backup.unscheduled", "the backup schedule was removed")
     return {"schedule": None}
 
 
-def _schedule_of(services: Services, request: dict[str, Any]) -> Schedule:
+def _schedule_of(core: NodeCore, request: dict[str, Any]) -> Schedule:
     location, keep = request["location"], request["keep"]
     is_bucket = location.startswith("s3://")
     if not (is_bucket or location.startswith("/")) or not location.isprintable() or len(location) > TEXT_CHARS_MAX:
@@ -75,9 +75,9 @@ def _schedule_of(services: Services, request: dict[str, Any]) -> Schedule:
         raise UsageError("invalid location for backups", why=why)
     if not 1 <= keep <= KEEP_MAX:
         raise UsageError(f"cannot keep {keep} archives", why=f"the number must be between 1 and {KEEP_MAX}")
-    node = "" if is_bucket else services.identity.node_id
+    node = "" if is_bucket else core.identity.node_id
     if request.get("node") is not None:
-        member = find_member(services, request["node"])
+        member = find_member(core, request["node"])
         if not member.trusted or member.status is MemberStatus.REMOVED:
             raise UsageError(f"{member.name} cannot make backups", why="it is not a trusted node of this mesh")
         node = member.node_id
@@ -105,23 +105,23 @@ def _timing_of(request: dict[str, Any]) -> tuple[int, str]:
         raise UsageError("invalid cron expression", why=str(error), hint='example: "0 3 * * *"') from error
 
 
-async def _check(services: Services, schedule: Schedule, *, is_dry: bool) -> str:
+async def _check(core: NodeCore, schedule: Schedule, *, is_dry: bool) -> str:
     """Test the destination. Unless this is a dry run, mark a folder and return its marker."""
     text = json.dumps(asdict(replace(schedule, key="")) | {"should_mark": not is_dry})
-    node = NodeId(schedule.node or services.identity.node_id)
+    node = NodeId(schedule.node or core.identity.node_id)
     if len(text) > SCHEDULE_BYTES_MAX:
         raise UsageError("the backup schedule is too large", why=f"the limit is {SCHEDULE_BYTES_MAX} bytes")
     try:
-        if node == services.identity.node_id:
-            return await check_destination(services, text)
-        return (await services.peers.call(node, CHECK, Check(text), deadline=deadline_in(CHECK_S + 5))).schedule
+        if node == core.identity.node_id:
+            return await check_destination(core, text)
+        return (await core.peers.call(node, CHECK, Check(text), deadline=deadline_in(CHECK_S + 5))).schedule
     except FreecloudError as error:
-        tested = f"{node_name(services, node)} ran this test, and the schedule is unchanged"
+        tested = f"{node_name(core, node)} ran this test, and the schedule is unchanged"
         error.hint = "; ".join(filter(None, (error.hint, tested)))
         raise
 
 
-def _document(services: Services, record: Record, problem: str) -> BackupSchedule:
+def _document(core: NodeCore, record: Record, problem: str) -> BackupSchedule:
     schedule = record.schedule
     document: BackupSchedule = {
         "location": schedule.location,
@@ -129,7 +129,7 @@ def _document(services: Services, record: Record, problem: str) -> BackupSchedul
         "every_s": schedule.every_s or None,
         "cron": schedule.cron or None,
         "keep": schedule.keep,
-        "node": node_name(services, schedule.node) if schedule.node else None,
+        "node": node_name(core, schedule.node) if schedule.node else None,
         "next_at": when(record.due_ms),
         "failures": record.failures,
         "problem": problem or None,
@@ -138,10 +138,10 @@ def _document(services: Services, record: Record, problem: str) -> BackupSchedul
         "last_error": None,
     }
     if run := record.run:
-        document["running"] = {"node": node_name(services, run.node), "started_at": when(run.started_ms)}
+        document["running"] = {"node": node_name(core, run.node), "started_at": when(run.started_ms)}
     if success := record.success:
         document["last_success"] = {
-            "node": node_name(services, success.node),
+            "node": node_name(core, success.node),
             "started_at": when(success.started_ms),
             "ended_at": when(success.ended_ms),
             "location": success.location,
@@ -150,6 +150,6 @@ def _document(services: Services, record: Record, problem: str) -> BackupSchedul
             "complete": success.is_complete,
         }
     if failure := record.failure:
-        name = node_name(services, failure.node)
+        name = node_name(core, failure.node)
         document["last_error"] = {"node": name, "at": when(failure.at_ms), "message": failure.message}
     return document

@@ -9,11 +9,12 @@ from dataclasses import asdict
 
 import trio
 
-from daemon.api.services import Services
 from daemon.backup.schedule.records import Record
 from daemon.backup.schedule.timing import HOUR_MS, RUN_MS_MAX
 from daemon.base.children import Message, spawn
+from daemon.cluster.core import NodeCore
 from mesh.errors import DeadlineError, FailedError, FreecloudError
+from mesh.job import Jobs
 
 PROGRAM = (sys.executable, "-P", "-m", "cli.backup.schedule_child")
 CHECK_S = 50.0
@@ -21,22 +22,22 @@ STALL_S = 3 * 3600.0
 """Longer than all attempts at one part of an upload, so that the child can report the cause itself."""
 
 
-async def check_destination(services: Services, schedule_json: str) -> str:
+async def check_destination(core: NodeCore, schedule_json: str) -> str:
     """Raise unless this node can write, list and delete at the destination. Return a folder's marker."""
     with trio.move_on_after(CHECK_S):
-        result = await _run(services, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
+        result = await _run(core, {"job": "check", "schedule": json.loads(schedule_json)}, lambda message: None)
         return str(result["marker"])
     raise DeadlineError("cannot write to the backup's destination", why=f"it did not respond in {CHECK_S:.0f} s")
 
 
-async def back_up(services: Services, record: Record) -> Message:
+async def back_up(core: NodeCore, jobs: Jobs, record: Record) -> Message:
     """Make one archive, show it as a job, and return the child's result."""
     schedule, last = record.schedule, record.success
     previous = last and {"name": last.name, "last_complete": last.name if last.is_complete else last.last_complete}
     request = {"job": "backup", "schedule": asdict(schedule), "previous": previous}
     text, end = f"backing up to {schedule.location}", trio.current_time() + RUN_MS_MAX / 1000
     with (
-        services.jobs.running("backup.scheduled", text, last.size_bytes >> 20 if last else 0) as job,
+        jobs.running("backup.scheduled", text, last.size_bytes >> 20 if last else 0) as job,
         trio.move_on_after(STALL_S) as bound,
     ):
 
@@ -44,15 +45,15 @@ async def back_up(services: Services, record: Record) -> Message:
             job.done, job.text = message["written"] >> 20, f"{text}, in MiB: {message['progress']}".removesuffix(": ")
             bound.deadline = min(trio.current_time() + STALL_S, end)
 
-        return await _run(services, request, progress)
+        return await _run(core, request, progress)
     why = f"it made no progress for {STALL_S / 3600:.0f} hours"
     raise DeadlineError(
         "the backup was stopped", why=f"it took over {RUN_MS_MAX // HOUR_MS} hours" if bound.deadline == end else why
     )
 
 
-async def _run(services: Services, request: Message, progress: Callable[[Message], None]) -> Message:
-    paths = {"home": str(services.home.root.absolute()), "socket": str(services.home.socket.absolute())}
+async def _run(core: NodeCore, request: Message, progress: Callable[[Message], None]) -> Message:
+    paths = {"home": str(core.home.root.absolute()), "socket": str(core.home.socket.absolute())}
     try:
         async with spawn(PROGRAM, "the backup process") as child:
             try:

@@ -8,15 +8,17 @@ from math import inf
 import trio
 
 from consensus.ledger.records import MemberStatus, SecretRecord
-from daemon.api.services import Services
 from daemon.backup.schedule import process
 from daemon.backup.schedule.records import Failure, Record, Run, Success
-from daemon.backup.schedule.service import INCOMPLETE, RECORD
+from daemon.backup.schedule.service import RECORD
 from daemon.backup.schedule.store import change_record, read_record
 from daemon.backup.schedule.timing import Timer, finished, is_overdue
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import living_in
+from daemon.monitoring.alerts.findings import INCOMPLETE
 from mesh.errors import FreecloudError
+from mesh.job import Jobs
 
 RETRY_S = 3.0
 PAUSE_S = 0.25
@@ -24,18 +26,19 @@ PAUSE_S = 0.25
 
 
 class Runner:
-    def __init__(self, services: Services) -> None:
-        self._services, self._me = services, services.identity.node_id
+    def __init__(self, core: NodeCore, jobs: Jobs) -> None:
+        self._core, self._me = core, core.identity.node_id
+        self._jobs = jobs
         self._decoded: tuple[SecretRecord | None, Record | None] = None, None
         self._clock_offset_ms = 0  # of the leader's clock, which all nodes go by
         self._trouble = ""
 
     async def run(self) -> None:
-        services = self._services
-        uptime_ms = int((trio.current_time() - services.started_at) * 1000)
+        core = self._core
+        uptime_ms = int((trio.current_time() - core.started_at) * 1000)
         timer = Timer(self._me, await self._now_ms() - uptime_ms)
         while True:
-            seen = services.ledger.state.secrets.get(RECORD)
+            seen = core.ledger.state.secrets.get(RECORD)
             try:
                 pause_s, self._trouble = await self._step(timer), ""
             except FreecloudError as error:
@@ -52,30 +55,30 @@ class Runner:
             return ""
         if is_overdue(record, wall_ms() + self._clock_offset_ms):
             node, cause = record.schedule.node, self._trouble
-            if node and node not in living_in(self._services):
-                cause = f"its node {node_name(self._services, node)} is not running"
+            if node and node not in living_in(self._core):
+                cause = f"its node {node_name(self._core, node)} is not running"
             return f"the scheduled backup is overdue since {when(record.due_ms)}" + (f": {cause}" if cause else "")
         if record.failures and (failure := record.failure) is not None:
-            return f"the scheduled backup failed on {node_name(self._services, failure.node)}: {failure.message}"
+            return f"the scheduled backup failed on {node_name(self._core, failure.node)}: {failure.message}"
         if (success := record.success) is not None and not success.is_complete:
             return f"{INCOMPLETE}: {success.warnings[0]}"
         return ""
 
     async def _step(self, timer: Timer) -> float:
         """Do what is due, and return the seconds until the next step."""
-        services = self._services
+        core = self._core
         if self._record() is None:
             return inf
         now_ms = await self._now_ms()
-        if (record := self._record()) is None or services.is_ending():
+        if (record := self._record()) is None or core.is_ending():
             return RETRY_S
-        state, living = services.ledger.state, living_in(services)
+        state, living = core.ledger.state, living_in(core)
         able = [each for each in living if state.members[each].trusted]
         able.sort(key=lambda each: (state.members[each].status is MemberStatus.DRAINING, each in state.hosted, each))
         step = timer.step(now_ms, record, living, able)
         if step.change is None:
             return (step.again_ms - now_ms) / 1000
-        changed = await change_record(services, lambda found: step.change if found == record else None)
+        changed = await change_record(core, lambda found: step.change if found == record else None)
         if changed is not None and changed.run is not None:
             await self._back_up(changed, changed.run)
         elif changed is not None and changed.failure is not None:
@@ -91,7 +94,7 @@ class Runner:
             while True:
                 try:
                     await change_record(
-                        self._services,
+                        self._core,
                         lambda found: finished(found, result, marker) if found and found.run == run else None,
                     )
                     break
@@ -103,7 +106,7 @@ class Runner:
     async def _attempt(self, record: Record, run: Run) -> tuple[Success | Failure, str]:
         """Return the result, and the marker of the folder that was written to."""
         try:
-            made = await process.back_up(self._services, record)
+            made = await process.back_up(self._core, self._jobs, record)
         except FreecloudError as error:
             return Failure(self._me, await self._now_ms(), str(error)), ""
         ended_ms, location, size_bytes = await self._now_ms(), made["location"], made["size_bytes"]
@@ -119,28 +122,28 @@ class Runner:
             await trio.sleep(1.0)
 
     async def _wait_for_change(self, seen: SecretRecord | None) -> None:
-        services = self._services
-        while services.ledger.state.secrets.get(RECORD) == seen:
-            await services.pulse.wait_after(services.pulse.count)
+        core = self._core
+        while core.ledger.state.secrets.get(RECORD) == seen:
+            await core.pulse.wait_after(core.pulse.count)
             await trio.sleep(PAUSE_S)
 
     def _announce(self, result: Success | Failure) -> None:
         if isinstance(result, Failure):
-            self._services.events.add("backup.failed", f"the scheduled backup failed: {result.message}")
+            self._core.events.add("backup.failed", f"the scheduled backup failed: {result.message}")
         else:
             warned = ", with warnings; see `freecloud backup schedule show`" if result.warnings else ""
-            self._services.events.add("backup.created", f"backed up to {result.location}{warned}")
+            self._core.events.add("backup.created", f"backed up to {result.location}{warned}")
 
     def _record(self) -> Record | None:
-        if (stored := self._services.ledger.state.secrets.get(RECORD)) is not self._decoded[0]:
-            self._decoded = stored, read_record(self._services)
+        if (stored := self._core.ledger.state.secrets.get(RECORD)) is not self._decoded[0]:
+            self._decoded = stored, read_record(self._core)
         return self._decoded[1]
 
     async def _now_ms(self) -> int:
-        now_ms = await self._services.leaders_clock.now_ms()
+        now_ms = await self._core.leaders_clock.now_ms()
         self._clock_offset_ms = now_ms - wall_ms()
         return now_ms
 
 
-def node_name(services: Services, node_id: str) -> str:
-    return next((each.name for key, each in services.ledger.state.members.items() if key == node_id), node_id[:8])
+def node_name(core: NodeCore, node_id: str) -> str:
+    return next((each.name for key, each in core.ledger.state.members.items() if key == node_id), node_id[:8])

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Lane
 from mesh.names import Role
@@ -13,13 +11,13 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
     from daemon.backup.schedule.runner import Runner
+    from daemon.cluster.core import NodeCore
+    from mesh.job import Jobs
 
 RECORD = "backup:schedule"
 """The secret that holds the schedule and its results. Its colon keeps it from apps and from the API for secrets."""
 
-INCOMPLETE = "the scheduled backup is incomplete"
 
 BACKUP = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
 
@@ -36,19 +34,19 @@ CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Lane.CONTROL,
 
 
 class BackupScheduler:
-    def __init__(self, server: RpcServer) -> None:
+    def __init__(self, core: NodeCore, jobs: Jobs, server: RpcServer) -> None:
+        self._core = core
+        self._jobs = jobs
         self._runner: Runner | None = None
-        self._started = trio.Event()
         server.register(CHECK, self._check)
 
-    async def run(self, services: Services) -> None:
-        self._services = services
-        self._started.set()
-        while RECORD not in services.ledger.state.secrets:
-            await services.pulse.wait_after(services.pulse.count)
+    async def run(self) -> None:
+        core = self._core
+        while RECORD not in core.ledger.state.secrets:
+            await core.pulse.wait_after(core.pulse.count)
         from daemon.backup.schedule.runner import Runner
 
-        self._runner = Runner(services)
+        self._runner = Runner(core, self._jobs)
         await self._runner.run()
 
     def problem(self) -> str:
@@ -61,5 +59,4 @@ class BackupScheduler:
     async def _check(self, caller: Caller, request: Check) -> Check:
         from daemon.backup.schedule.process import check_destination
 
-        await self._started.wait()
-        return Check(await check_destination(self._services, request.schedule))
+        return Check(await check_destination(self._core, request.schedule))

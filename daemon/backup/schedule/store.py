@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
-from daemon.api.services import Services
 from daemon.backup.schedule.records import Record, decode, encode
 from daemon.backup.schedule.service import RECORD
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError
@@ -15,27 +15,27 @@ from mesh.errors import ConflictError
 ATTEMPTS = 10
 
 
-def read_record(services: Services) -> Record | None:
+def read_record(core: NodeCore) -> Record | None:
     """Decrypt this node's copy.
 
     Raises:
         MissingError: This node does not have the key yet.
         DamagedError: The record cannot be decrypted.
     """
-    if RECORD not in services.ledger.state.secrets:
+    if RECORD not in core.ledger.state.secrets:
         return None
-    return decode(SealedSecrets(services.ledger, services.keys).plain(RECORD))
+    return decode(SealedSecrets(core.ledger, core.keys).plain(RECORD))
 
 
-async def change_record(services: Services, change: Callable[[Record | None], Record | None]) -> Record | None:
+async def change_record(core: NodeCore, change: Callable[[Record | None], Record | None]) -> Record | None:
     """Rewrite the record with compare-and-set, and return it. If `change` returns None, leave it and return None."""
-    ledger, deadline = services.ledger, change_deadline(services)
+    ledger, deadline = core.ledger, change_deadline(core)
     for _ in range(ATTEMPTS):
         await ledger.read_barrier(deadline=deadline)
         stored = ledger.state.secrets.get(RECORD)
-        if (changed := change(read_record(services))) is None:
+        if (changed := change(read_record(core))) is None:
             return None
-        secret = SealedSecrets(ledger, services.keys).seal(RECORD, encode(changed))
+        secret = SealedSecrets(ledger, core.keys).seal(RECORD, encode(changed))
         try:
             committed = await ledger.propose(PutSecret(secret, stored.mark if stored else NO_SECRET), deadline=deadline)
         except ConflictError:

@@ -17,15 +17,16 @@ import trio
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import SecretRecord
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.config.api_settings import split_name
 from daemon.files.cdn.freshness import Freshness
-from daemon.files.cdn.service import PREFIX, PUBLIC_LEVEL
+from daemon.files.cdn.service import PREFIX, PUBLIC_LEVEL, Cdn
 from daemon.files.cdn.settings import Settings, decode, encode, plain_host, split_host
 from daemon.secrets.bucket_keys import PREFIX as KEY_PREFIX
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import ConflictError, DamagedError, FreecloudError, MissingError, UpgradeNeeded
 from mesh.http.proxies import Network, is_within
+from storage.objects.service import Files
 from storage.s3.cors_rules import CorsRule
 from storage.s3.public_settings import PRIVATE, WebAccess
 
@@ -36,11 +37,12 @@ SWEEP_S = 10.0
 class Directory:
     """Implements `PublicBuckets` from this node's copy of the cluster state."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
-        self._ledger, self._files = services.ledger, services.files
-        self._secrets = SealedSecrets(services.ledger, services.keys)
-        api = services.config.api
+    def __init__(self, core: NodeCore, cdn: Cdn, files: Files) -> None:
+        self._core = core
+        self._cdn = cdn
+        self._ledger, self._files = core.ledger, files
+        self._secrets = SealedSecrets(core.ledger, core.keys)
+        api = core.config.api
         self._names = {"localhost", *(split_name(name)[0] for name in api.names)}
         self._names.add(urlsplit(api.s3_url).hostname or "localhost")
         self._seen: tuple[LedgerState | None, int] = (None, 0)
@@ -54,7 +56,7 @@ class Directory:
 
     async def run(self) -> None:
         """On the leader, delete the settings of removed buckets. Runs until cancelled."""
-        wait = self._services.pulse.reader()
+        wait = self._core.pulse.reader()
         while True:
             orphans = self._orphans() if self._ledger.is_leader else []
             for name in orphans:
@@ -198,7 +200,7 @@ class Directory:
             except ConflictError:
                 continue
             await self._ledger.wait_index(committed.index, deadline=deadline)
-            purger = self._services.cdn.purger()  # also for the next upload, which may come before the next pulse
+            purger = self._cdn.purger()  # also for the next upload, which may come before the next pulse
             if old.is_public and old.cdn and new.cdn and old.access() != new.access():
                 purger.purge_all(new)
             return new

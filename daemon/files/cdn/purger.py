@@ -11,8 +11,8 @@ from math import inf
 
 import trio
 
-from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.core import NodeCore
 from daemon.documents.cdn import PurgeCounts
 from daemon.files.cdn.directory import Directory
 from daemon.files.cdn.freshness import PURGE_DELAY_S
@@ -24,6 +24,7 @@ from mesh.errors import FreecloudError, MissingError
 from storage.index import index_entries as entries
 from storage.index.index_uploads import UPLOADS, CompleteUpload
 from storage.objects.redact import short_id, without_names
+from storage.objects.service import Files
 from storage.s3.public_settings import INDEX_PAGE
 
 PROGRAM = (sys.executable, "-P", "-m", "daemon.files.cdn.child")
@@ -84,12 +85,13 @@ class Lane:
 
 
 class Purger:
-    def __init__(self, services: Services, directory: Directory) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, files: Files, directory: Directory) -> None:
+        self._core = core
+        self._files = files
         self._directory = directory
         self._lanes: dict[tuple[str, str], Lane] = {}  # by bucket id and URL
         self._process = ExportProcess(lambda _: None, lambda _: None, program=PROGRAM, name="the purge process")
-        services.tasks.start("CDN purge process", self._process.run)
+        core.tasks.start("CDN purge process", self._process.run)
 
     def note_change(self, bucket: str, change: entries.Change) -> None:
         """Queue the purges for a change that was, or may have been, committed."""
@@ -110,7 +112,7 @@ class Purger:
                 continue
             if lane.listing is not None:
                 lane.listing.cancel()
-            lane.listing = self._services.tasks.start("CDN bucket purge", partial(self._queue_bucket, lane))
+            lane.listing = self._core.tasks.start("CDN bucket purge", partial(self._queue_bucket, lane))
 
     def lanes(self, settings: Settings) -> list[Lane]:
         found = []
@@ -136,7 +138,7 @@ class Purger:
 
     def counts_as_json(self, bucket_id: str) -> str:
         self._forget_unused()
-        node = self._services.ledger.state.members[self._services.identity.node_id].name
+        node = self._core.ledger.state.members[self._core.identity.node_id].name
         return json.dumps([_counts(lane, node) for lane in self._lanes.values() if lane.bucket_id == bucket_id])
 
     def warnings(self) -> list[str]:
@@ -153,7 +155,7 @@ class Purger:
             lane.queue.add(path, now)
         if not lane.is_running:
             lane.is_running = True
-            self._services.tasks.start("CDN purge", partial(self._drain, lane))
+            self._core.tasks.start("CDN purge", partial(self._drain, lane))
 
     def _is_wanted(self, lane: Lane) -> bool:
         """Pick up a new token. A removed bucket's last purges are still sent, but none after the CDN was removed."""
@@ -196,7 +198,7 @@ class Purger:
 
     async def _queue_bucket(self, lane: Lane) -> None:
         """Queue every key, leaving half of the queue to objects that change meanwhile."""
-        files, after = self._services.files, None
+        files, after = self._files, None
         try:
             await files.refresh(lane.bucket, or_old=True)
             while after != "":

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Lane
 from mesh.names import Role
@@ -13,9 +11,10 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
     from daemon.files.cdn.directory import Directory
     from daemon.files.cdn.purger import Purger
+    from storage.objects.service import Files
 
 PUBLIC_LEVEL = 19
 
@@ -36,17 +35,17 @@ COUNTS = Method("cdn.counts", Counts, Counts, CDN, Role.TRUSTED, Lane.CONTROL, S
 
 
 class Cdn:
-    def __init__(self, server: RpcServer) -> None:
+    def __init__(self, core: NodeCore, files: Files, server: RpcServer) -> None:
+        self._core = core
+        self._files = files
         self._directory: Directory | None = None
         self._purger: Purger | None = None
-        self._started = trio.Event()
         server.register(COUNTS, self._counts)
 
-    async def run(self, services: Services) -> None:
-        self._services = services
-        self._started.set()
-        while not any(name.startswith(PREFIX) for name in services.ledger.state.secrets):
-            await services.pulse.wait_after(services.pulse.count)
+    async def run(self) -> None:
+        core = self._core
+        while not any(name.startswith(PREFIX) for name in core.ledger.state.secrets):
+            await core.pulse.wait_after(core.pulse.count)
         self.purger()
         await self.directory().run()
 
@@ -54,20 +53,20 @@ class Cdn:
         if self._directory is None:
             from daemon.files.cdn.directory import Directory
 
-            self._directory = Directory(self._services)
+            self._directory = Directory(self._core, self, self._files)
         return self._directory
 
     def purger(self) -> Purger:
         if self._purger is None:
             from daemon.files.cdn.purger import Purger
 
-            self._purger = Purger(self._services, self.directory())
-            self._services.files.indexes.on_change = self._purger.note_change
+            self._purger = Purger(self._core, self._files, self.directory())
+            self._files.indexes.on_change = self._purger.note_change
         return self._purger
 
     def access(self, bucket_id: str) -> tuple[bool, bool]:
         """Return whether a bucket is public, and whether it is a website."""
-        has_record = PREFIX + bucket_id in self._services.ledger.state.secrets
+        has_record = PREFIX + bucket_id in self._core.ledger.state.secrets
         settings = self.directory().by_id(bucket_id) if has_record else None
         return (settings.is_public, settings.is_website) if settings else (False, False)
 
@@ -79,5 +78,4 @@ class Cdn:
         return self._purger.warnings() if self._purger else []
 
     async def _counts(self, caller: Caller, request: Counts) -> Counts:
-        await self._started.wait()
         return Counts(request.bucket_id, self.purger().counts_as_json(request.bucket_id))

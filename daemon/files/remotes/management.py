@@ -8,11 +8,12 @@ from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import DeleteEntry, for_vault
-from daemon.api.services import Services
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.remotes import RemoteRemoved, RemoteSettings
 from daemon.files.remotes.records import Records, RemoteRecord, change_records, read_records
+from daemon.files.remotes.service import RemoteService
 from daemon.web.validation import strings_of
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UpgradeNeeded, UsageError
 from scheduler.providers.remote_entries import entry_of
@@ -25,9 +26,9 @@ SETTING_CHARS_MAX = 512
 NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
-async def add_remote(services: Services, request: dict[str, Any]) -> RemoteSettings:
+async def add_remote(core: NodeCore, request: dict[str, Any]) -> RemoteSettings:
     """Add a remote whose credential is in the vault. With `dry_run`, only check the request and normalize it."""
-    name, ledger = request["name"], services.ledger
+    name, ledger = request["name"], core.ledger
     if not NAME.fullmatch(name):
         why = "it must have 1 to 32 lowercase letters, digits and hyphens, and begin with a letter"
         raise UsageError(f"invalid remote name {name[:40]!r}", why=why)
@@ -35,22 +36,22 @@ async def add_remote(services: Services, request: dict[str, Any]) -> RemoteSetti
     if long := [key for key, value in settings.items() if len(value) > SETTING_CHARS_MAX]:
         raise UsageError(f"invalid {long[0]}", why=f"it is longer than {SETTING_CHARS_MAX} characters")
     _check_cap(request["cap_bytes"])
-    await ledger.read_barrier(deadline=change_deadline(services))
+    await ledger.read_barrier(deadline=change_deadline(core))
     prefix = f"freecloud/{_mesh_id(ledger.state)}/"
     record = RemoteRecord(name, request["kind"], settings, prefix, request["cap_bytes"], wall_ms())
-    _with(read_records(services), record)
+    _with(read_records(core), record)
     if request.get("dry_run"):
         return record.describe()
     entry = ledger.state.vault.entries.get(record.entry)
     if entry is None or not ledger.state.vault.keepers_of(entry):
         why, hint = f"the vault has no entry {record.entry} with a keeper", "use `freecloud storage remote add`"
         raise UsageError(f"cannot add remote {name}", why=why, hint=hint, code="remote.no-credential")
-    await change_records(services, lambda known: _with(known, record), deadline=change_deadline(services))
-    services.events.add("remote.added", f"remote {name} added ({settings['endpoint']})")
+    await change_records(core, lambda known: _with(known, record), deadline=change_deadline(core))
+    core.events.add("remote.added", f"remote {name} added ({settings['endpoint']})")
     return record.describe()
 
 
-async def set_cap(services: Services, name: str, cap_bytes: int) -> RemoteSettings:
+async def set_cap(core: NodeCore, name: str, cap_bytes: int) -> RemoteSettings:
     _check_cap(cap_bytes)
     changed: list[RemoteRecord] = []
 
@@ -58,25 +59,25 @@ async def set_cap(services: Services, name: str, cap_bytes: int) -> RemoteSettin
         changed.append(replace(_find(known, name), cap_bytes=cap_bytes))
         return {**known, name: changed[-1]}
 
-    await change_records(services, with_cap, deadline=change_deadline(services))
+    await change_records(core, with_cap, deadline=change_deadline(core))
     return changed[-1].describe()
 
 
-async def remove_remote(services: Services, name: str, keep_credential: bool) -> RemoteRemoved:
+async def remove_remote(core: NodeCore, remotes: RemoteService, name: str, keep_credential: bool) -> RemoteRemoved:
     """Remove a remote, and then its vault entry. An entry that an interrupted command left behind is removed too."""
-    ledger = services.ledger
+    ledger = core.ledger
 
     def without_it(known: Records) -> Records:
         _find(known, name)
         return {other: record for other, record in known.items() if other != name}
 
-    await ledger.read_barrier(deadline=change_deadline(services))
-    if name in read_records(services) or entry_of(name) not in ledger.state.vault.entries:
-        index = await change_records(services, without_it, deadline=change_deadline(services))
-        services.events.add("remote.removed", f"remote {name} removed")
-        await services.remotes.manager().wait_stopped(name, index)
+    await ledger.read_barrier(deadline=change_deadline(core))
+    if name in read_records(core) or entry_of(name) not in ledger.state.vault.entries:
+        index = await change_records(core, without_it, deadline=change_deadline(core))
+        core.events.add("remote.removed", f"remote {name} removed")
+        await remotes.manager().wait_stopped(name, index)
     if not keep_credential and (entry := ledger.state.vault.entries.get(entry_of(name))):
-        await ledger.propose(for_vault(DeleteEntry(entry.name, entry.revision)), deadline=change_deadline(services))
+        await ledger.propose(for_vault(DeleteEntry(entry.name, entry.revision)), deadline=change_deadline(core))
     return {"name": name, "deleted_chunks": None}
 
 

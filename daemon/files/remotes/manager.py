@@ -14,8 +14,9 @@ from math import inf
 
 import trio
 
+from consensus.groups.service import Groups
 from consensus.ledger.ledger_vault import VaultEntry
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.remotes import Remote, RemoteProgress
 from daemon.files.remotes.process import RemoteProcess
@@ -28,6 +29,7 @@ from mesh.names import NodeId
 from scheduler.providers.remote_entries import entry_of
 from storage.chunks.chunks import name_of
 from storage.maintenance.remote_copies import RemoteCopies
+from storage.objects.service import Files
 from storage.replication.replicator import Copies
 
 REPORT_S = 5.0
@@ -41,21 +43,23 @@ SETTLE_S = 0.2
 class _Kept:
     """A remote whose credential this node keeps. It is replaced when the credential or the keepers change."""
 
-    def __init__(self, services: Services, copies: Copies, record: RemoteRecord, entry: VaultEntry) -> None:
+    def __init__(
+        self, core: NodeCore, files: Files, groups: Groups, copies: Copies, record: RemoteRecord, entry: VaultEntry
+    ) -> None:
         self.identity = _identity(record, entry)
         job = {"job": "remote", "kind": record.kind, "settings": record.settings, "prefix": record.prefix}
-        job |= {"name": entry.name, "header": services.ledger.state.vault.header.hex(), "entry": entry.encrypted.hex()}
-        self._process = RemoteProcess(services, job)
+        job |= {"name": entry.name, "header": core.ledger.state.vault.header.hex(), "entry": entry.encrypted.hex()}
+        self._process = RemoteProcess(core, job)
         self.copies = RemoteCopies(
             self._process,
-            MeshSource(services, copies),
+            MeshSource(core, files, groups, copies),
             cap_bytes=record.cap_bytes,
-            sweep_after_s=services.config.limits.remote_sweep_after_s,
-            note=lambda kind, text: services.events.add(kind, f"remote {record.name}: {text}"),
+            sweep_after_s=core.config.limits.remote_sweep_after_s,
+            note=lambda kind, text: core.events.add(kind, f"remote {record.name}: {text}"),
             rng=random.SystemRandom(),
         )
         self.ended = trio.Event()
-        self.scope = services.tasks.start("remote copies", self._run)
+        self.scope = core.tasks.start("remote copies", self._run)
         self._running: list[NodeId] = []
         self._activated, self._working = trio.Event(), trio.CancelScope()
 
@@ -85,10 +89,12 @@ class _Kept:
 
 
 class Manager:
-    def __init__(self, services: Services, copies: Copies) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: Copies) -> None:
+        self._core = core
+        self._files = files
+        self._groups = groups
         self._copies = copies
-        self._me = services.identity.node_id
+        self._me = core.identity.node_id
         self._records: Records = {}
         self._read_from: object = None
         self._unreadable = ""
@@ -96,15 +102,15 @@ class Manager:
         self._ending: list[_Kept] = []
         self._reports: dict[str, tuple[object, RemoteProgress]] = {}  # with the keeper and revision that each is of
         self.refresh()
-        services.tasks.start("remote settings", self._follow)
-        services.tasks.start("remote reports", self._poll)
+        core.tasks.start("remote settings", self._follow)
+        core.tasks.start("remote reports", self._poll)
 
     def refresh(self) -> None:
         """Start and stop this node's work, to match the cluster state and the running keepers."""
-        state = self._services.ledger.state
+        state = self._core.ledger.state
         if (secret := state.secrets.get(RECORD)) != self._read_from:
             try:
-                self._records, self._read_from, self._unreadable = read_records(self._services), secret, ""
+                self._records, self._read_from, self._unreadable = read_records(self._core), secret, ""
             except (MissingError, DamagedError) as error:
                 self._unreadable = f"cannot read the list of remotes: {error}"
         self._copies.outside = self.fetch if self._records else None
@@ -117,24 +123,26 @@ class Manager:
                 self._ending.append(self._kept.pop(name))
         for name, record in wanted.items():
             if name not in self._kept:
-                self._kept[name] = _Kept(self._services, self._copies, record, state.vault.entries[record.entry])
+                self._kept[name] = _Kept(
+                    self._core, self._files, self._groups, self._copies, record, state.vault.entries[record.entry]
+                )
             self._kept[name].copies.plan.set_cap(record.cap_bytes)
             self._kept[name].set_keepers(self._running(record.entry), self._me)
 
     async def _follow(self) -> None:
-        wait = self._services.pulse.reader()
+        wait = self._core.pulse.reader()
         while True:
             self.refresh()
             await wait(trio.current_time() + REPORT_S if self._unreadable else inf)
             await trio.sleep(SETTLE_S)
 
     def _keepers(self, entry_name: str) -> tuple[NodeId, ...]:
-        vault = self._services.ledger.state.vault
+        vault = self._core.ledger.state.vault
         return vault.keepers_of(vault.entries[entry_name]) if entry_name in vault.entries else ()
 
     def _running(self, entry_name: str) -> list[NodeId]:
         keepers = self._keepers(entry_name)
-        return [each for each in keepers if observed(self._services, each).state in ("alive", "suspect")]
+        return [each for each in keepers if observed(self._core, each).state in ("alive", "suspect")]
 
     # --- reading ----------------------------------------------------------------------------------------------
 
@@ -147,7 +155,7 @@ class Manager:
             for turn, keeper in enumerate(keepers):
                 request, keeper_until = RemoteRequest(record.name, name), _share(until, len(keepers) - turn)
                 try:
-                    answer = await self._services.peers.call(keeper, FETCH, request, deadline=keeper_until)
+                    answer = await self._core.peers.call(keeper, FETCH, request, deadline=keeper_until)
                 except FreecloudError as error:
                     if error.stable_code == "remote.no-chunk":
                         break
@@ -169,12 +177,12 @@ class Manager:
     async def describe(self) -> list[Remote]:
         """Describe all remotes, with fresh reports of their keepers."""
         with suppress(UnavailableError):  # without a quorum this node's copy is shown
-            await self._services.files.indexes.refresh_ledger()
+            await self._files.indexes.refresh_ledger()
         self.refresh()
         if self._unreadable:
             raise UnavailableError(self._unreadable, hint="try again, or use another node")
         await self._ask_keepers()
-        members, described = self._services.ledger.state.members, list[Remote]()
+        members, described = self._core.ledger.state.members, list[Remote]()
         for record in self._records.values():
             running = self._running(record.entry)
             remote: Remote = {**record.describe(), **self._progress(record), "keepers": []}
@@ -193,10 +201,10 @@ class Manager:
         request, deadline = RemoteRequest(name, index=index), trio.current_time() + REPORT_S
         for keeper in self._running(entry_of(name)):
             with suppress(FreecloudError):  # it stops when it learns of the removal
-                await self._services.peers.call(keeper, REPORT, request, deadline=deadline)
+                await self._core.peers.call(keeper, REPORT, request, deadline=deadline)
 
     async def serve_report(self, request: RemoteRequest, deadline: float) -> RemoteAnswer:
-        await self._services.ledger.wait_index(request.index, deadline=deadline)
+        await self._core.ledger.wait_index(request.index, deadline=deadline)
         self.refresh()
         for ending in self._ending:
             await ending.ended.wait()
@@ -207,7 +215,7 @@ class Manager:
     def _progress(self, record: RemoteRecord) -> RemoteProgress:
         name, running = record.name, self._running(record.entry)
         what = f"remote {name} cannot be used"
-        if record.entry not in self._services.ledger.state.vault.entries:
+        if record.entry not in self._core.ledger.state.vault.entries:
             advice = f"run `freecloud storage remote rotate {name}`"
             return without_keeper("no-credential", f"{what}: the vault has no credential for it; {advice}")
         advice = f"add one with `freecloud vault allow {record.entry} --on NODE`"
@@ -221,13 +229,13 @@ class Manager:
         return progress if progress and reporter == self._reporter(record) else without_keeper("starting")
 
     def _reporter(self, record: RemoteRecord) -> object:
-        entry = self._services.ledger.state.vault.entries.get(record.entry)
+        entry = self._core.ledger.state.vault.entries.get(record.entry)
         return self._running(record.entry)[:1], entry and entry.revision
 
     async def _poll(self) -> None:
         while True:
             while not self._records:
-                await self._services.pulse.wait_after(self._services.pulse.count)
+                await self._core.pulse.wait_after(self._core.pulse.count)
                 await trio.sleep(2 * SETTLE_S)
             await self._ask_keepers()
             await trio.sleep(REPORT_EVERY_S)
@@ -237,12 +245,12 @@ class Manager:
 
         async def ask(record: RemoteRecord, keeper: NodeId) -> None:
             reporter = self._reporter(record)
-            request = RemoteRequest(record.name, index=self._services.ledger.state.applied)
+            request = RemoteRequest(record.name, index=self._core.ledger.state.applied)
             try:
-                answer = await self._services.peers.call(keeper, REPORT, request, deadline=deadline)
+                answer = await self._core.peers.call(keeper, REPORT, request, deadline=deadline)
                 progress: RemoteProgress = json.loads(answer.content)
             except FreecloudError as error:
-                name = self._services.ledger.state.members[keeper].name
+                name = self._core.ledger.state.members[keeper].name
                 text = f"the state of remote {record.name} is unknown: its keeper {name} did not report: {error.what}"
                 progress = without_keeper("keeper-down", text)
             self._reports[record.name] = reporter, progress

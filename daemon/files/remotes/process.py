@@ -10,8 +10,8 @@ from itertools import count
 
 import trio
 
-from daemon.api.services import Services
 from daemon.base.children import Message
+from daemon.cluster.core import NodeCore
 from daemon.files.remotes import frames
 from daemon.providers.keeper.process import start_child
 from mesh.errors import FailedError, FreecloudError
@@ -51,8 +51,8 @@ class _Request:
 class RemoteProcess:
     """A `RemoteStore`. A caller may be cancelled at any time: its request keeps its slot until the child answers."""
 
-    def __init__(self, services: Services, job: Message) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, job: Message) -> None:
+        self._core = core
         self._job = job
         self._numbers = count()
         self._slots = trio.Semaphore(frames.REQUESTS_MAX)
@@ -121,7 +121,7 @@ class RemoteProcess:
         failure: FreecloudError | None = None
         is_ready = False
         with trio.CancelScope(deadline=trio.current_time() + START_S) as self._watchdog:
-            async with start_child(self._services, self._job, as_keeper=True) as child:
+            async with start_child(self._core, self._job, as_keeper=True) as child:
                 await child.wait_ready()
                 is_ready = True
                 self._watchdog.deadline = trio.current_time() + SILENT_S

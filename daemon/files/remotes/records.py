@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret
-from daemon.api.services import Services
 from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
 from daemon.documents.remotes import RemoteSettings
 from daemon.files.remotes.service import RECORD
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -49,28 +49,28 @@ class RemoteRecord:
 Records = dict[str, RemoteRecord]
 
 
-def read_records(services: Services) -> Records:
+def read_records(core: NodeCore) -> Records:
     """Decrypt this node's copy, sorted by name.
 
     Raises:
         MissingError: This node does not have the key yet.
         DamagedError: The record cannot be decrypted.
     """
-    if RECORD not in services.ledger.state.secrets:
+    if RECORD not in core.ledger.state.secrets:
         return {}
-    found = json.loads(SealedSecrets(services.ledger, services.keys).plain(RECORD) or b"[]")
+    found = json.loads(SealedSecrets(core.ledger, core.keys).plain(RECORD) or b"[]")
     fields = ("name", "kind", "settings", "prefix", "cap_bytes", "added_ms")  # a newer version may add others
     return {each["name"]: RemoteRecord(*(each[name] for name in fields)) for each in found}
 
 
-async def change_records(services: Services, change: Callable[[Records], Records], *, deadline: float) -> int:
+async def change_records(core: NodeCore, change: Callable[[Records], Records], *, deadline: float) -> int:
     """Rewrite the list with compare-and-set, and return the index of the change in the Raft log."""
-    ledger = services.ledger
+    ledger = core.ledger
     for _ in range(ATTEMPTS):
         await ledger.read_barrier(deadline=deadline)
         old = ledger.state.secrets.get(RECORD)
-        listed = [asdict(record) for _, record in sorted(change(read_records(services)).items())]
-        secret = SealedSecrets(ledger, services.keys).seal(RECORD, json.dumps(listed).encode() if listed else b"")
+        listed = [asdict(record) for _, record in sorted(change(read_records(core)).items())]
+        secret = SealedSecrets(ledger, core.keys).seal(RECORD, json.dumps(listed).encode() if listed else b"")
         try:
             committed = await ledger.propose(PutSecret(secret, old.mark if old else NO_SECRET), deadline=deadline)
         except ConflictError:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Lane
 from mesh.names import Role
@@ -14,8 +12,10 @@ from mesh.versioned import Codec, Limits
 from storage.chunks.chunks import CHUNK_BYTES
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from consensus.groups.service import Groups
+    from daemon.cluster.core import NodeCore
     from daemon.files.remotes.manager import Manager
+    from storage.objects.service import Files
     from storage.replication.replicator import Copies
 
 RECORD = "storage:remotes"
@@ -48,38 +48,37 @@ FETCH = Method(
 
 
 class RemoteService:
-    def __init__(self, server: RpcServer, copies: Copies) -> None:
+    def __init__(self, core: NodeCore, files: Files, groups: Groups, server: RpcServer, copies: Copies) -> None:
+        self._core = core
+        self._files = files
+        self._groups = groups
         self._copies = copies
         self._manager: Manager | None = None
-        self._started = trio.Event()
         server.register(REPORT, self._report)
         server.register(FETCH, self._fetch)
 
-    async def run(self, services: Services) -> None:
-        self._services = services
-        self._started.set()
+    async def run(self) -> None:
+        core = self._core
         while not self.is_used():
-            await services.pulse.wait_after(services.pulse.count)
+            await core.pulse.wait_after(core.pulse.count)
         self.manager()
 
     def is_used(self) -> bool:
-        record = self._services.ledger.state.secrets.get(RECORD)
+        record = self._core.ledger.state.secrets.get(RECORD)
         return record is not None and len(record.ciphertext) > EMPTY_RECORD_BYTES
 
     def manager(self) -> Manager:
         if self._manager is None:
             from daemon.files.remotes.manager import Manager
 
-            self._manager = Manager(self._services, self._copies)
+            self._manager = Manager(self._core, self._files, self._groups, self._copies)
         return self._manager
 
     def warnings(self) -> list[str]:
         return self._manager.warnings() if self._manager else []
 
     async def _report(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
-        await self._started.wait()
         return await self.manager().serve_report(request, caller.deadline)
 
     async def _fetch(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
-        await self._started.wait()
         return await self.manager().serve_fetch(request, caller.deadline)

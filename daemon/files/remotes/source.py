@@ -6,11 +6,13 @@ from collections.abc import AsyncIterator
 
 import trio
 
-from daemon.api.services import Services
+from consensus.groups.service import Groups
+from daemon.cluster.core import NodeCore
 from mesh.errors import FreecloudError
 from storage.index.index_entries import WITHIN, StoredObject
 from storage.index.index_rules import PART
 from storage.objects.bloom import NeededNames, pages_of
+from storage.objects.service import Files
 from storage.replication.capacity import MIB
 from storage.replication.replicator import Copies
 from storage.replication.throttle import Throttle
@@ -23,20 +25,22 @@ NAMES_PER_TURN = 512
 class MeshSource:
     """A `storage.maintenance.remote_copies.Source`."""
 
-    def __init__(self, services: Services, copies: Copies) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: Copies) -> None:
+        self._core = core
+        self._files = files
+        self._groups = groups
         self._copies = copies
-        self._throttle = Throttle(services.config.limits.files_repair_mib_per_second * MIB)
+        self._throttle = Throttle(core.config.limits.files_repair_mib_per_second * MIB)
 
     def is_current(self) -> bool:
-        return self._services.ledger.leader is not None
+        return self._core.ledger.leader is not None
 
     def version(self) -> object:
-        groups, state = self._services.groups, self._services.ledger.state
+        groups, state = self._groups, self._core.ledger.state
         return state.stored_parts[PART].applied, {slot: group.part.applied for slot, group in groups.hosted.items()}
 
     async def names(self) -> AsyncIterator[bytes | None]:
-        files, count = self._services.files, 0
+        files, count = self._files, 0
         if files.indexes.unavailable():
             yield None
         for opened in files.indexes.each():
@@ -53,8 +57,8 @@ class MeshSource:
                         yield None
 
     async def needed(self) -> NeededNames:
-        await self._services.ledger.read_barrier(deadline=trio.current_time() + BARRIER_S)
-        return await self._services.files.needed_chunks()
+        await self._core.ledger.read_barrier(deadline=trio.current_time() + BARRIER_S)
+        return await self._files.needed_chunks()
 
     async def fetch(self, name: bytes) -> bytes:
         sealed = await self._copies.fetch(name, deadline=trio.current_time() + FETCH_S)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import Step
 from daemon.files.s3.keys import KeyStore, new_key, require_s3_level
@@ -12,16 +12,18 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.web.auth import Principal
 from mesh.errors import ConflictError, FailedError, FreecloudError, RefusedError
 from scheduler.manifest.manifest import BUCKET_VARIABLES, Manifest, bucket_secret
+from scheduler.service import Scheduler
+from storage.objects.service import Files
 
 
-async def check_bucket(services: Services, principal: Principal, manifest: Manifest) -> None:
+async def check_bucket(core: NodeCore, scheduler: Scheduler, principal: Principal, manifest: Manifest) -> None:
     """Check that the mesh supports `bucket:`, and that the caller may give the app this bucket.
 
     Whoever deploys an app can read its bucket through it. The first deploy with a bucket therefore needs the scope
     `data`, and later ones need only `deploy`.
     """
-    await services.ledger.read_barrier(deadline=change_deadline(services))
-    state = services.ledger.state
+    await core.ledger.read_barrier(deadline=change_deadline(core))
+    state = core.ledger.state
     require_s3_level(state, "`bucket`")
     if "data" not in principal.scopes and not is_in_a_release(state, manifest.name, _record_name(manifest)):
         raise RefusedError(
@@ -30,15 +32,15 @@ async def check_bucket(services: Services, principal: Principal, manifest: Manif
             hint="deploy it once as the node's owner, or with a token that has the scopes deploy and data",
             code="scope",
         )
-    _check_own_secrets(services, manifest)
+    _check_own_secrets(core, scheduler, manifest)
 
 
-def _check_own_secrets(services: Services, manifest: Manifest) -> None:
+def _check_own_secrets(core: NodeCore, scheduler: Scheduler, manifest: Manifest) -> None:
     """Refuse to move an app from the S3 service that its own secrets name to a bucket without its files."""
-    name, ledger = manifest.name, services.ledger
-    if name in ledger.state.apps and services.scheduler.manifest_of(name).bucket:
+    name, ledger = manifest.name, core.ledger
+    if name in ledger.state.apps and scheduler.manifest_of(name).bucket:
         return
-    own = AppSecrets(ledger, SealedSecrets(ledger, services.keys)).read(name)
+    own = AppSecrets(ledger, SealedSecrets(ledger, core.keys)).read(name)
     if taken := [each for each in BUCKET_VARIABLES if each in own and not each.endswith("_REGION")]:
         raise ConflictError(
             f"`bucket` would move {name} to another S3 service, without its files",
@@ -48,34 +50,36 @@ def _check_own_secrets(services: Services, manifest: Manifest) -> None:
         )
 
 
-async def plan_bucket(services: Services, manifest: Manifest) -> list[Step]:
+async def plan_bucket(core: NodeCore, files: Files, manifest: Manifest) -> list[Step]:
     """List what `open_bucket` would create."""
     steps: list[Step] = []
-    if not await has_bucket(services, manifest.bucket):
+    if not await has_bucket(files, manifest.bucket):
         steps.append({"sign": "+", "text": f"the bucket {manifest.bucket}"})
-    if _record_name(manifest) not in services.ledger.state.secrets:
+    if _record_name(manifest) not in core.ledger.state.secrets:
         steps.append({"sign": "+", "text": f"an access key for the bucket {manifest.bucket}"})
     return steps
 
 
-async def open_bucket(services: Services, manifest: Manifest, text: str, *, deadline: float) -> list[str]:
+async def open_bucket(
+    core: NodeCore, files: Files, scheduler: Scheduler, manifest: Manifest, text: str, *, deadline: float
+) -> list[str]:
     """Create the app's bucket and its key, unless they exist. Return the notices for the user."""
-    if not await plan_bucket(services, manifest):
+    if not await plan_bucket(core, files, manifest):
         return []
-    await services.scheduler.plan(text, deadline=deadline)  # a manifest that would be refused creates nothing
-    is_new = await ensure_bucket(services, manifest.bucket, deadline)
+    await scheduler.plan(text, deadline=deadline)  # a manifest that would be refused creates nothing
+    is_new = await ensure_bucket(files, manifest.bucket, deadline)
     key = new_key("", [manifest.bucket], app=manifest.name)
-    await KeyStore(services.ledger, services.keys).put(key, deadline=deadline)
+    await KeyStore(core.ledger, core.keys).put(key, deadline=deadline)
     return [f"created the bucket {manifest.bucket}"] if is_new else []
 
 
-async def revoke_app_keys(services: Services, app: str, *, deadline: float) -> None:
+async def revoke_app_keys(core: NodeCore, app: str, *, deadline: float) -> None:
     """Remove the keys of an app that was removed. Its buckets stay.
 
     Raises:
         FailedError: A key may still be valid.
     """
-    store = KeyStore(services.ledger, services.keys)
+    store = KeyStore(core.ledger, core.keys)
     try:
         for record in store.records():
             if record.name.startswith(bucket_secret(app, "")):

@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Any
 
 from consensus.ledger.ledger_state import LedgerState
-from daemon.api.services import Services
 from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.config.api_urls import s3_origin
 from daemon.config.config import is_loopback
@@ -16,6 +16,7 @@ from daemon.files.s3.keys import REGION, USER_KEY, KeyStore, StoredKey, new_key,
 from mesh.errors import ConflictError, ExhaustedError, MissingError, UsageError
 from scheduler.manifest.manifest import BUCKET_NAME_RULE, decode_manifest
 from storage.index.index_rules import BUCKET_NAME
+from storage.objects.service import Files
 
 KEYS_MAX = 200
 """Users' keys in a mesh. They count against the limit on secrets, which buckets and apps need too."""
@@ -25,77 +26,77 @@ NAME_CHARACTERS_MAX = 63
 DEFAULT_BUCKET = "files"
 
 
-async def describe_endpoint(services: Services, reached_at: str) -> S3Endpoint:
-    await services.api_tls.refresh()
-    certificate = None if is_loopback(services.addresses["s3"]) else services.api_tls.certificate
+async def describe_endpoint(core: NodeCore, reached_at: str) -> S3Endpoint:
+    await core.api_tls.refresh()
+    certificate = None if is_loopback(core.addresses["s3"]) else core.api_tls.certificate
     return {
-        "endpoint": s3_origin(services.config, services.addresses, reached_at),
+        "endpoint": s3_origin(core.config, core.addresses, reached_at),
         "region": REGION,
         "certificate_pem": certificate.chain_pem if certificate else None,
     }
 
 
-async def list_keys(services: Services, reached_at: str) -> S3Keys:
-    keys = [_document(key) for key in _all_keys(KeyStore(services.ledger, services.keys))]
-    return {"keys": keys, "endpoint": s3_origin(services.config, services.addresses, reached_at)}
+async def list_keys(core: NodeCore, reached_at: str) -> S3Keys:
+    keys = [_document(key) for key in _all_keys(KeyStore(core.ledger, core.keys))]
+    return {"keys": keys, "endpoint": s3_origin(core.config, core.addresses, reached_at)}
 
 
-async def create_key(services: Services, request: dict[str, Any], reached_at: str) -> NewS3Key:
+async def create_key(core: NodeCore, files: Files, request: dict[str, Any], reached_at: str) -> NewS3Key:
     """Create a key, and those of its buckets that do not exist."""
     name = request.get("name") or ""
     if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
         raise UsageError(f"a key's name must be at most {NAME_CHARACTERS_MAX} printable characters")
     key = new_key(name, _buckets_of(request), read_only=bool(request.get("read_only")))
-    store, deadline = KeyStore(services.ledger, services.keys), change_deadline(services)
-    await services.ledger.read_barrier(deadline=deadline)
-    require_s3_level(services.ledger.state, "an S3 access key")
+    store, deadline = KeyStore(core.ledger, core.keys), change_deadline(core)
+    await core.ledger.read_barrier(deadline=deadline)
+    require_s3_level(core.ledger.state, "an S3 access key")
     if sum(record.name.startswith(USER_KEY) for record in store.records()) >= KEYS_MAX:
         hint = "remove one with `freecloud storage keys rm`"
         raise ExhaustedError(f"the mesh has {KEYS_MAX} access keys", hint=hint, code="limit.s3-keys")
-    created = [each for each in key.buckets or () if await ensure_bucket(services, each, change_deadline(services))]
-    await store.put(key, deadline=change_deadline(services))
-    services.events.add("s3.key-created", f"access key {key.access_key_id} created")
+    created = [each for each in key.buckets or () if await ensure_bucket(files, each, change_deadline(core))]
+    await store.put(key, deadline=change_deadline(core))
+    core.events.add("s3.key-created", f"access key {key.access_key_id} created")
     return {
         **_document(key),
         "secret_access_key": key.secret,
-        "endpoint": s3_origin(services.config, services.addresses, reached_at),
+        "endpoint": s3_origin(core.config, core.addresses, reached_at),
         "region": REGION,
-        "ca_bundle": _ca_bundle(services),
+        "ca_bundle": _ca_bundle(core),
         "created_buckets": created,
     }
 
 
-async def remove_key(services: Services, given: str) -> S3KeyRemoved:
+async def remove_key(core: NodeCore, given: str) -> S3KeyRemoved:
     """Revoke a key by its id or name. An app that may still need its key gets a new one."""
-    store, deadline = KeyStore(services.ledger, services.keys), change_deadline(services)
-    await services.ledger.read_barrier(deadline=deadline)
+    store, deadline = KeyStore(core.ledger, core.keys), change_deadline(core)
+    await core.ledger.read_barrier(deadline=deadline)
     key = _named(_all_keys(store), given)
-    is_needed = bool(key.app) and is_in_a_release(services.ledger.state, key.app, key.record_name)
+    is_needed = bool(key.app) and is_in_a_release(core.ledger.state, key.app, key.record_name)
     if is_needed:
         await store.put(new_key(key.name, key.buckets, app=key.app), replace=True, deadline=deadline)
     else:
         await store.remove(key.record_name, deadline=deadline)
-    services.events.add("s3.key-removed", f"access key {key.access_key_id} removed")
+    core.events.add("s3.key-removed", f"access key {key.access_key_id} removed")
     return {"access_key_id": key.access_key_id, "app": key.app if is_needed else None}
 
 
-async def has_bucket(services: Services, name: str) -> bool:
-    await services.files.refresh(name)
+async def has_bucket(files: Files, name: str) -> bool:
+    await files.refresh(name)
     try:
-        services.files.bucket(name)
+        files.bucket(name)
     except MissingError:
         return False
     return True
 
 
-async def ensure_bucket(services: Services, name: str, deadline: float) -> bool:
+async def ensure_bucket(files: Files, name: str, deadline: float) -> bool:
     """Create a bucket unless it exists. Return whether it was created."""
-    if await has_bucket(services, name):
+    if await has_bucket(files, name):
         return False
     with suppress(ConflictError):  # another client may have created it
-        await services.files.make_bucket(name, deadline=deadline)
+        await files.make_bucket(name, deadline=deadline)
         return True
-    if not await has_bucket(services, name):
+    if not await has_bucket(files, name):
         raise ConflictError(f"cannot create the bucket {name}", why="another change interfered", hint="try again")
     return False
 
@@ -136,10 +137,10 @@ def _named(keys: list[StoredKey], given: str) -> StoredKey:
     return found[0]
 
 
-def _ca_bundle(services: Services) -> str | None:
+def _ca_bundle(core: NodeCore) -> str | None:
     """Return the file that clients must trust, if the endpoint has a self-signed certificate."""
-    is_direct = not services.config.api.s3_url and not is_loopback(services.addresses["s3"])
-    return str(services.api_tls.path) if is_direct and services.api_tls.is_self_signed else None
+    is_direct = not core.config.api.s3_url and not is_loopback(core.addresses["s3"])
+    return str(core.api_tls.path) if is_direct and core.api_tls.is_self_signed else None
 
 
 def _document(key: StoredKey) -> S3Key:

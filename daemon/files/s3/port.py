@@ -6,13 +6,18 @@ import random
 import time
 from functools import partial
 
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.files.capacity import check_room
+from daemon.files.cdn.service import Cdn
 from daemon.files.s3.keys import KeyLookup, KeyStore
+from daemon.monitoring.export.service import Exports
 from daemon.web.failures import NAMES_FILES
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.tracing.sampling import Sampler
+from storage.chunks.lazy_store import Shelf
+from storage.objects.service import Files
+from storage.objects.versions import Versions
 from storage.s3.app import SCOPE_ERROR, SCOPE_OPERATION, S3App
 from storage.s3.context import S3Context
 
@@ -22,33 +27,38 @@ WRONG_KEY = ("InvalidAccessKeyId", "SignatureDoesNotMatch")
 class S3Port:
     """The ASGI application of the port."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(
+        self, core: NodeCore, cdn: Cdn, chunks: Shelf, exports: Exports, files: Files, versions: Versions
+    ) -> None:
+        self._core = core
+        self._chunks = chunks
+        self._exports = exports
+        self._files = files
         self._sampler = Sampler(random.Random())
-        keys = KeyLookup(services.ledger, KeyStore(services.ledger, services.keys))
+        keys = KeyLookup(core.ledger, KeyStore(core.ledger, core.keys))
         self._app = S3App(
             S3Context(
-                files=services.files,
-                versions=services.versions,
+                files=files,
+                versions=versions,
                 find_key=keys.find,
                 refresh_keys=keys.catch_up,
                 now_s=time.time,
-                deadline=partial(change_deadline, services),
+                deadline=partial(change_deadline, core),
                 check_room=self._check_room,
-                report=services.refusals.add_error,
-                public=services.cdn.directory(),
+                report=core.refusals.add_error,
+                public=cdn.directory(),
             )
         )
 
     async def _check_room(self, size_bytes: int) -> None:
-        self._services.headroom.check_addition()
-        await check_room(self._services, size_bytes)
+        self._core.headroom.check_addition()
+        await check_room(self._core, self._chunks, self._files, size_bytes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             await send({"type": "websocket.close", "code": 1008})
             return
-        exports = self._services.exports
+        exports = self._exports
         try:
             if exports.wants("traces"):
                 from daemon.files.s3.tracing import serve_traced
@@ -61,6 +71,6 @@ class S3Port:
             raise
         if (refusal := scope.get(SCOPE_ERROR)) is not None:
             if refusal.code in WRONG_KEY:
-                self._services.refusals.add("token")
+                self._core.refusals.add("token")
             elif refusal.code == "AccessDenied" and SCOPE_OPERATION in scope:
-                self._services.refusals.add("scope")
+                self._core.refusals.add("scope")

@@ -20,34 +20,50 @@ from scheduler.manifest.manifest import BUCKET_KEY
 if TYPE_CHECKING:
     import socket
 
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.files.cdn.service import Cdn
+    from daemon.monitoring.export.service import Exports
     from mesh.http.server import HttpServer
+    from storage.chunks.lazy_store import Shelf
+    from storage.objects.service import Files
+    from storage.objects.versions import Versions
 
 OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
 
 
 class S3Service:
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(
+        self, core: NodeCore, cdn: Cdn, chunks: Shelf, exports: Exports, files: Files, versions: Versions
+    ) -> None:
+        self._core = core
+        self._cdn = cdn
+        self._chunks = chunks
+        self._exports = exports
+        self._files = files
+        self._versions = versions
         self._port: Application | None = None
 
     async def run(
         self, bound: socket.socket, task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        services = self._services
-        limits, room = replace(for_api(services.config.limits), allows_local_plain=True), services.headroom
-        tls = None if is_loopback(services.addresses["s3"]) else services.api_tls.choose_for_s3
+        core = self._core
+        limits, room = replace(for_api(core.config.limits), allows_local_plain=True), core.headroom
+        tls = None if is_loopback(core.addresses["s3"]) else core.api_tls.choose_for_s3
         serve = partial(serve_asgi, limits=limits, tls=tls, shed=room.refusal, is_tight=room.is_tight)
-        serve = partial(serve, is_exempt=services.cdn.is_exempt)
+        serve = partial(serve, is_exempt=self._cdn.is_exempt)
         async with trio.open_nursery() as nursery:
             server = await nursery.start(serve, self._respond, [trio_listener(bound)])
-            services.refusals.ask_http(server.statistics)
+            core.refusals.ask_http(server.statistics)
             task_status.started(server)
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._port is None:
-            module = await trio.to_thread.run_sync(importlib.import_module, "daemon.files.s3.port")
-            self._port = self._port or module.S3Port(self._services)
+            await trio.to_thread.run_sync(importlib.import_module, "daemon.files.s3.port")
+            from daemon.files.s3.port import S3Port
+
+            self._port = self._port or S3Port(
+                self._core, self._cdn, self._chunks, self._exports, self._files, self._versions
+            )
         await self._port(scope, receive, send)
 
 

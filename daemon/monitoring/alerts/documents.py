@@ -17,7 +17,9 @@ from daemon.monitoring.alerts.alerter import progress_of
 from mesh.errors import UpgradeNeeded
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.monitoring.alerts.service import AlertService
+    from daemon.monitoring.export.service import Exports
 
 _STATES: dict[int, Literal["sent", "dropped"]] = {
     ledger_alerts.OPENING_DROPPED: "dropped",
@@ -39,25 +41,25 @@ _WARNINGS = {
 """The beginnings of the status warnings that say the same as an alert with this code and subject (None: any)."""
 
 
-def alerts_document(services: Services, *, with_resolved: bool) -> Alerts:
-    _check_level(services.ledger.state)
+def alerts_document(core: NodeCore, alerts: AlertService, exports: Exports, *, with_resolved: bool) -> Alerts:
+    _check_level(core.ledger.state)
     return {
-        "alerts": _alert_documents(services, with_resolved=with_resolved),
-        "destinations": services.exports.destinations("alerts"),
+        "alerts": _alert_documents(core, alerts, exports, with_resolved=with_resolved),
+        "destinations": exports.destinations("alerts"),
     }
 
 
-def add_alerts(services: Services, status: Status) -> None:
-    status["alerts"] = _alert_documents(services, with_resolved=False)
+def add_alerts(core: NodeCore, alerts: AlertService, exports: Exports, status: Status) -> None:
+    status["alerts"] = _alert_documents(core, alerts, exports, with_resolved=False)
     status["alerted_warnings"] = _alerted_warnings(status["alerts"], status["warnings"], status["node"]["name"])
 
 
-def _alert_documents(services: Services, *, with_resolved: bool) -> list[Alert]:
-    monitor, records = services.alerts.monitor, services.ledger.state.alerts.records
-    alerts = monitor.alerter.alerts(records) if monitor else records
-    shown = [each for each in alerts.values() if with_resolved or not each.resolved_ms]
+def _alert_documents(core: NodeCore, alerts: AlertService, exports: Exports, *, with_resolved: bool) -> list[Alert]:
+    monitor, records = alerts.monitor, core.ledger.state.alerts.records
+    known = monitor.alerter.alerts(records) if monitor else records
+    shown = [each for each in known.values() if with_resolved or not each.resolved_ms]
     shown.sort(key=lambda each: (each.resolved_ms > 0, -each.resolved_ms, each.severity, -each.opened_ms, each.key))
-    destinations = services.exports.destinations("alerts")
+    destinations = exports.destinations("alerts")
     documents = [_document(each, destinations) for each in shown]
     for record, document in zip(shown, documents, strict=True):
         if monitor is None or record.resolved_ms:

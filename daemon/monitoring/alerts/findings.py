@@ -16,6 +16,9 @@ CRITICAL, WARNING = "critical", "warning"
 Key = tuple[str, str]
 """A code and a subject."""
 
+INCOMPLETE = "the scheduled backup is incomplete"
+"""The start of the backup scheduler's message for an archive that lacks some data."""
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:

@@ -18,7 +18,9 @@ from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.loop.sleep import Sleep, next_beat
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.monitoring.alerts.sources import AlertSources
+    from daemon.monitoring.export.service import Exports
 
 PROPOSE_S = 5.0
 
@@ -26,12 +28,13 @@ REPEATED_KINDS = ("alertmanager",)
 
 
 class Monitor:
-    def __init__(self, services: Services) -> None:
-        self._services, self._ledger = services, services.ledger
-        limits = services.config.limits
+    def __init__(self, core: NodeCore, exports: Exports, sources: AlertSources) -> None:
+        self._core, self._ledger = core, core.ledger
+        self._exports = exports
+        limits = core.config.limits
         self.alerter = Alerter(limits.alert_after_s, limits.alert_resolve_s)
         self._look_s = look_every_s(limits.alert_after_s, limits.alert_resolve_s)
-        self._observer = Observer(services)
+        self._observer = Observer(core, sources)
         self._sleep = Sleep(patient=True)
         self._started_ms = wall_ms()
         self._announced: dict[str, bool] = {}  # for each alert, whether it was resolved at the last step
@@ -55,7 +58,7 @@ class Monitor:
                 await self._sleep.until(min(look_at, steps.again_at))
 
     async def _wake_on_changes(self) -> None:
-        ledger, wait, known, settings = self._ledger, self._services.pulse.reader(), None, None
+        ledger, wait, known, settings = self._ledger, self._core.pulse.reader(), None, None
         while True:
             await wait(inf)
             if settings != (settings := ledger.state.secrets.get(RECORD)):
@@ -66,14 +69,14 @@ class Monitor:
                 self._sleep.wake()
 
     def _destinations(self) -> dict[str, bool]:
-        exports = self._services.exports
+        exports = self._exports
         return {name: exports.kind(name) in REPEATED_KINDS for name in exports.destinations("alerts")}
 
     def _situation(self) -> Situation:
-        services, state = self._services, self._ledger.state
-        me, has_leader = state.members.get(services.identity.node_id), self._ledger.leader is not None
-        name = me.name if me else services.config.name
-        reached = [] if has_leader else [state.members[node_id] for node_id in living_in(services)]
+        core, state = self._core, self._ledger.state
+        me, has_leader = state.members.get(core.identity.node_id), self._ledger.leader is not None
+        name = me.name if me else core.config.name
+        reached = [] if has_leader else [state.members[node_id] for node_id in living_in(core)]
         is_first = all(name <= each.name for each in reached if each.trusted)
         return Situation(
             wall_ms(),
@@ -103,13 +106,13 @@ class Monitor:
 
     async def _send(self, send: Send) -> None:
         notices = [notice_of(alert, self._mesh_id()) for alert in send.alerts]
-        result = await self._services.exports.notify(send.destination, notices)
+        result = await self._exports.notify(send.destination, notices)
         self.alerter.sent(trio.current_time(), send, result, self._ledger.state.alerts.records)
         self._sleep.wake()
 
     def _add_events(self) -> None:
         """Add an event for each alert that has opened or resolved since this daemon started."""
-        alerts, add = self.alerter.alerts(self._ledger.state.alerts.records), self._services.events.add
+        alerts, add = self.alerter.alerts(self._ledger.state.alerts.records), self._core.events.add
         for alert_id, alert in alerts.items():
             label = f"{alert.code} {alert.subject}".strip()
             if alert_id not in self._announced and alert.opened_ms >= self._started_ms:

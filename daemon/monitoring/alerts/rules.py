@@ -9,7 +9,6 @@ from consensus.layout.table import COPIES
 from consensus.ledger.ledger_runs import RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Member, MemberStatus, ReleaseState
-from daemon.backup.schedule.service import INCOMPLETE
 from daemon.documents.apps import Replica
 from daemon.monitoring.alerts.findings import (
     APP_FAILING,
@@ -18,6 +17,7 @@ from daemon.monitoring.alerts.findings import (
     CRON_FAILED,
     DISK_FULL,
     HIGH_5XX,
+    INCOMPLETE,
     MISSING_COPIES,
     NO_QUORUM,
     NODE_DOWN,

@@ -7,38 +7,37 @@ from typing import TYPE_CHECKING
 from consensus.ledger.ledger_alerts import ALERTS_LEVEL
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
     from daemon.monitoring.alerts.monitor import Monitor
+    from daemon.monitoring.alerts.sources import AlertSources
+    from daemon.monitoring.export.service import Exports
 
 
 class AlertService:
-    def __init__(self) -> None:
+    def __init__(self, core: NodeCore, exports: Exports, sources: AlertSources) -> None:
+        self._core = core
+        self._exports = exports
+        self._sources = sources
         self.monitor: Monitor | None = None
 
-    async def run(self, services: Services) -> None:
+    async def run(self) -> None:
         def wake_if_needed() -> None:
-            if self.monitor is None and _is_needed(services):
-                services.pulse.beat()
+            if self.monitor is None and _is_needed(self._core, self._sources):
+                self._core.pulse.beat()
 
-        services.headroom.on_look = wake_if_needed
-        while not _is_needed(services):
-            await services.pulse.wait_after(services.pulse.count)
+        self._core.headroom.on_look = wake_if_needed
+        while not _is_needed(self._core, self._sources):
+            await self._core.pulse.wait_after(self._core.pulse.count)
         from daemon.monitoring.alerts.monitor import Monitor
 
-        self.monitor = Monitor(services)
+        self.monitor = Monitor(self._core, self._exports, self._sources)
         await self.monitor.run()
 
 
-def _is_needed(services: Services) -> bool:
-    state = services.ledger.state
+def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
+    state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
         return False
-    if (
-        len(state.members) > 1
-        or state.apps
-        or state.alerts.records
-        or services.census.lost
-        or services.backups.problem()
-    ):
+    if len(state.members) > 1 or state.apps or state.alerts.records or sources.census.lost or sources.backup_problem():
         return True
-    return services.headroom.is_disk_full() or services.ledger.statistics().read_only
+    return core.headroom.is_disk_full() or core.ledger.statistics().read_only

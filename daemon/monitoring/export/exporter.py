@@ -24,18 +24,20 @@ from mesh.errors import DamagedError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from consensus.ledger.records import SecretRecord
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.monitoring.export.service import Exports
+    from daemon.monitoring.metrics.families import ReadSample
 
 ATTEMPT_S = 25.0
 ITEMS_PER_MESSAGE = 200
 
-PRODUCERS = {"metrics": sample_metrics, "logs": forward_events}
-
 
 class Exporter:
-    def __init__(self, services: Services) -> None:
-        self._services = services
-        self.store = DestinationStore(services.ledger, services.keys)
+    def __init__(self, core: NodeCore, exports: Exports, read_sample: ReadSample) -> None:
+        self._core = core
+        self._exports = exports
+        self._read_sample = read_sample
+        self.store = DestinationStore(core.ledger, core.keys)
         self.destinations: Destinations = {}
         self.accounts: dict[tuple[str, str], Account] = {}
         """By a destination's key and a signal."""
@@ -46,22 +48,22 @@ class Exporter:
         self._process = ExportProcess(self._on_progress, self._on_end)
         self._configure()
         self.refresh()
-        services.tasks.start("export process", self._process.run)
-        services.tasks.start("export destinations", self._follow)
+        core.tasks.start("export process", self._process.run)
+        core.tasks.start("export destinations", self._follow)
 
     @property
     def node_name(self) -> str:
-        member = self._services.ledger.state.members.get(self._services.identity.node_id)
-        return member.name if member else self._services.config.name
+        member = self._core.ledger.state.members.get(self._core.identity.node_id)
+        return member.name if member else self._core.config.name
 
     @property
     def mesh_id(self) -> str:
-        mesh = self._services.ledger.state.mesh
+        mesh = self._core.ledger.state.mesh
         return str(mesh.mesh_id) if mesh else ""
 
     def refresh(self) -> None:
         """Catch up with this node's copy of the cluster state."""
-        record = self._services.ledger.state.secrets.get(RECORD)
+        record = self._core.ledger.state.secrets.get(RECORD)
         if record is self._record:
             return
         try:
@@ -73,7 +75,7 @@ class Exporter:
         if destinations != self.destinations:
             self.destinations = destinations
             self._configure()
-            self._services.pulse.beat()
+            self._core.pulse.beat()
 
     def add(self, keys: Sequence[str], signal: str, items: Sequence[Item], lost: int = 0) -> None:
         """Pass items on to the queues of these destinations. `lost` more were produced, but could not be kept."""
@@ -144,11 +146,11 @@ class Exporter:
         self._configure()  # a previous run may have failed halfway through it
         while True:
             self.refresh()
-            await self._services.pulse.wait_after(self._services.pulse.count)
+            await self._core.pulse.wait_after(self._core.pulse.count)
 
     def _configure(self) -> None:
         """Make the accounts, the producers, the process and the service match `destinations`."""
-        current, home = self.destinations.values(), self._services.home
+        current, home = self.destinations.values(), self._core.home
         pairs = [(each.key, signal) for each in current for signal in each.signals]
         self.accounts = {pair: self.accounts.get(pair) or Account() for pair in pairs}
         self._trace_keys = [key for key, signal in pairs if signal == "traces"]
@@ -162,22 +164,26 @@ class Exporter:
             }
         )
         self._update_producers()
-        exports = self._services.exports
+        exports = self._exports
         exports.names = {signal: [each.name for each in current if signal in each.signals] for _, signal in pairs}
         exports.sample_rate = max((each.sample_rate for each in current), default=0.0)
 
     def _update_producers(self) -> None:
+        producers = {
+            "metrics": partial(sample_metrics, self._core, self._read_sample),
+            "logs": partial(forward_events, self._core),
+        }
         wanted = {
             (each.key, signal, each.interval_s if signal == "metrics" else 0): each
             for each in self.destinations.values()
             for signal in each.signals
-            if signal in PRODUCERS
+            if signal in producers
         }
         for task in self._producers.keys() - wanted.keys():
             self._producers.pop(task).cancel()
         for task in wanted.keys() - self._producers.keys():
-            produce = partial(PRODUCERS[task[1]], self._services, self, wanted[task])
-            self._producers[task] = self._services.tasks.start(f"export of {task[1]}", produce)
+            produce = partial(producers[task[1]], self, wanted[task])
+            self._producers[task] = self._core.tasks.start(f"export of {task[1]}", produce)
 
     def _count(self, key: str, signal: str, progress: Progress) -> None:
         if (account := self.accounts.get((key, signal))) is not None:  # else it was removed meanwhile
@@ -190,4 +196,4 @@ class Exporter:
         for account in self.accounts.values():
             account.write_off(cause, trio.current_time(), wall_ms())
         if cause:
-            self._services.events.add("telemetry.process", cause)
+            self._core.events.add("telemetry.process", cause)

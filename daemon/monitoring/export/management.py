@@ -9,15 +9,15 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from consensus.ledger.ledger_state import LedgerState
-from daemon.api.services import Services
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents import telemetry as documents
 from daemon.monitoring.export.destinations import DESTINATIONS_MAX, NAME, Destination, check
 from daemon.monitoring.export.exporter import ATTEMPT_S, Exporter
 from daemon.monitoring.export.kinds import INTERVAL_S, KINDS, SAMPLE_RATE
 from daemon.monitoring.export.reports import gather, try_destination
-from daemon.monitoring.export.service import ReportRequest
+from daemon.monitoring.export.service import Exports, ReportRequest
 from daemon.monitoring.export.sinks.base import Target
 from daemon.monitoring.export.store import Destinations, DestinationStore
 from daemon.web.validation import strings_of
@@ -29,11 +29,11 @@ COUNTS_S = 5.0
 """The time that the nodes have to send their counters."""
 
 
-async def add_destination(services: Services, request: dict[str, Any]) -> documents.DestinationChanged:
+async def add_destination(core: NodeCore, exports: Exports, request: dict[str, Any]) -> documents.DestinationChanged:
     """Check a destination, test it from this node unless told not to, and store it."""
     destination = destination_of(request)
-    _check_level(services.ledger.state)
-    exporter = services.exports.exporter()
+    _check_level(core.ledger.state)
+    exporter = exports.exporter()
 
     def with_it(known: Destinations) -> Destinations:
         if destination.name in known and not request.get("replace"):
@@ -44,47 +44,47 @@ async def add_destination(services: Services, request: dict[str, Any]) -> docume
             raise ExhaustedError(what, hint="remove one first", code="limit.destinations")
         return {**known, destination.name: _succeeding(known.get(destination.name), destination)}
 
-    await services.ledger.read_barrier(deadline=change_deadline(services))
+    await core.ledger.read_barrier(deadline=change_deadline(core))
     with_it(exporter.store.read())  # before a test message reaches anyone
     if error := (await exporter.attempt(destination, destination.signals[0], [])).error:
         raise FailedError(f"cannot check the destination {destination.name}", why=error, code="telemetry.process")
     if not request.get("skip_test"):
         await _require_delivery(exporter, destination)
-    await exporter.store.change(with_it, deadline=change_deadline(services))
+    await exporter.store.change(with_it, deadline=change_deadline(core))
     exporter.refresh()
-    services.events.add("telemetry.added", f"telemetry destination {destination.name} added ({destination.origin})")
-    return _changed(destination, _warnings(services, destination, exporter.destinations))
+    core.events.add("telemetry.added", f"telemetry destination {destination.name} added ({destination.origin})")
+    return _changed(destination, _warnings(core, destination, exporter.destinations))
 
 
-async def remove_destination(services: Services, name: str) -> documents.DestinationChanged:
+async def remove_destination(core: NodeCore, exports: Exports, name: str) -> documents.DestinationChanged:
     removed: list[Destination] = []
 
     def without_it(known: Destinations) -> Destinations:
         removed.append(_find(known, name))
         return {other: each for other, each in known.items() if other != name}
 
-    await _store(services).change(without_it, deadline=change_deadline(services))
-    services.exports.exporter().refresh()
-    services.events.add("telemetry.removed", f"telemetry destination {name} removed")
+    await _store(core).change(without_it, deadline=change_deadline(core))
+    exports.exporter().refresh()
+    core.events.add("telemetry.removed", f"telemetry destination {name} removed")
     return _changed(removed[-1], [])
 
 
-async def list_destinations(services: Services) -> documents.Destinations:
-    known = _store(services).read()
-    rows, silent = await gather(services, ReportRequest("", 0), COUNTS_S) if known else ([], {})
+async def list_destinations(core: NodeCore) -> documents.Destinations:
+    known = _store(core).read()
+    rows, silent = await gather(core, ReportRequest("", 0), COUNTS_S) if known else ([], {})
     described = [_describe(each, [row for row in rows if row["destination"] == name]) for name, each in known.items()]
     return {"destinations": described, "silent": list(silent)}
 
 
-async def send_tests(services: Services, name: str) -> documents.ExportTests:
+async def send_tests(core: NodeCore, name: str) -> documents.ExportTests:
     """Have every trusted node send a test item of each signal."""
-    _find(_store(services).read(), name)
-    results, silent = await gather(services, ReportRequest(name, services.ledger.state.applied), ATTEMPT_S + COUNTS_S)
+    _find(_store(core).read(), name)
+    results, silent = await gather(core, ReportRequest(name, core.ledger.state.applied), ATTEMPT_S + COUNTS_S)
     return {"ok": bool(results) and all(each["ok"] for each in results), "results": results, "silent": silent}
 
 
-def _store(services: Services) -> DestinationStore:
-    return DestinationStore(services.ledger, services.keys)
+def _store(core: NodeCore) -> DestinationStore:
+    return DestinationStore(core.ledger, core.keys)
 
 
 def _find(known: Destinations, name: str) -> Destination:
@@ -150,7 +150,7 @@ async def _require_delivery(exporter: Exporter, destination: Destination) -> Non
     )
 
 
-def _warnings(services: Services, destination: Destination, known: Destinations) -> list[str]:
+def _warnings(core: NodeCore, destination: Destination, known: Destinations) -> list[str]:
     found, parts = [], urlsplit(destination.target.url)
     host = parts.hostname or ""
     try:
@@ -160,7 +160,7 @@ def _warnings(services: Services, destination: Destination, known: Destinations)
         is_loopback, is_public = False, "." in host and not host.endswith((".internal", ".lan", ".local", ".home.arpa"))
     if parts.scheme == "http" and is_public:
         found.append(f"data and credentials go to {host} unencrypted; use https:// unless the network is private")
-    if is_loopback and sum(member.trusted for member in services.ledger.state.active_members().values()) > 1:
+    if is_loopback and sum(member.trusted for member in core.ledger.state.active_members().values()) > 1:
         found.append(f"each node sends its own data, so {host} must be listening on every node's machine")
     if len(rates := {each.sample_rate for each in known.values() if "traces" in each.signals}) > 1:
         found.append(f"all destinations of traces get the same sample, at the highest rate: {max(rates) * 100:g}%")

@@ -8,18 +8,18 @@ from functools import lru_cache
 
 import trio
 
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.monitoring.export.items import Labels, Point, PointKind
-from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, Histograms, read_sample
+from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, Histograms, ReadSample
 from daemon.monitoring.metrics.fields import Values
 from scheduler.ingress.traffic import LATENCY_BOUNDS_S
 
 
-async def read_points(services: Services) -> list[Point]:
+async def read_points(core: NodeCore, read_sample: ReadSample) -> list[Point]:
     """Take one sample of every metric."""
-    node, values, histograms = await read_sample(services)
+    node, values, histograms = await read_sample()
     now_ns = time.time_ns()
-    return list(points_of(node, values, histograms, min(_start_ns(services.started_at), now_ns), now_ns))
+    return list(points_of(node, values, histograms, min(_start_ns(core.started_at), now_ns), now_ns))
 
 
 def points_of(node: str, values: Values, histograms: Histograms, start_ns: int, time_ns: int) -> Iterator[Point]:

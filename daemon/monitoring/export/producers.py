@@ -13,17 +13,18 @@ from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.items import LogLine, Point, PointKind
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
     from daemon.monitoring.export.exporter import Exporter
+    from daemon.monitoring.metrics.families import ReadSample
 
 
-async def sample_metrics(services: Services, exporter: Exporter, destination: Destination) -> None:
+async def sample_metrics(core: NodeCore, read_sample: ReadSample, exporter: Exporter, destination: Destination) -> None:
     from daemon.monitoring.export.points import read_points
     from daemon.monitoring.metrics.families import PREFIX
 
     while True:
         next_at = trio.current_time() + destination.interval_s
-        points = await read_points(services)
+        points = await read_points(core, read_sample)
         for name, labels, value in export_samples(exporter):
             kind = PointKind.COUNTER if name.endswith("_total") else PointKind.GAUGE
             points.append(Point(PREFIX + name, kind, labels, points[0].start_ns, points[0].time_ns, float(value)))
@@ -31,7 +32,7 @@ async def sample_metrics(services: Services, exporter: Exporter, destination: De
         await trio.sleep_until(next_at)
 
 
-async def forward_events(services: Services, exporter: Exporter, destination: Destination) -> None:
+async def forward_events(core: NodeCore, exporter: Exporter, destination: Destination) -> None:
     """Export the node's events as log lines, including those between its start and this call."""
     last = 0
 
@@ -39,13 +40,13 @@ async def forward_events(services: Services, exporter: Exporter, destination: De
         nonlocal last
         if events:
             lost = events[0].sequence - last - 1 if last else 0
-            lines = [_line(event, services.identity.node_id, exporter.node_name) for event in events]
+            lines = [_line(event, core.identity.node_id, exporter.node_name) for event in events]
             exporter.add([destination.key], "logs", lines, lost)
             last = events[-1].sequence
 
     while True:  # a listener that falls behind is closed
-        with services.events.listen() as live:
-            kept = services.events.kept()
+        with core.events.listen() as live:
+            kept = core.events.kept()
             forward([each for each in kept if (each.sequence > last if last else each.at_ms >= destination.added_ms)])
             async for event in live:
                 if event.sequence > last:

@@ -10,15 +10,15 @@ from typing import Any
 import trio
 
 from consensus.ledger.records import Member
-from daemon.api.services import Services
 from daemon.base.clock import when
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.telemetry import ExportCounts, ExportTest
 from daemon.monitoring.export.destinations import Destination
 from daemon.monitoring.export.exporter import Exporter
 from daemon.monitoring.export.items import LogLine, Notice, Point, PointKind, Span
 from daemon.monitoring.export.send_queue import outcome
-from daemon.monitoring.export.service import REPORT, NodeReport, ReportRequest
+from daemon.monitoring.export.service import REPORT, Exports, NodeReport, ReportRequest
 from daemon.monitoring.export.sinks.base import Delivery
 from daemon.monitoring.export.wire import Item
 from mesh.errors import FreecloudError, MissingError, UsageError
@@ -26,20 +26,20 @@ from mesh.errors import FreecloudError, MissingError, UsageError
 NODES_AT_ONCE = 32
 
 
-async def report_here(services: Services, request: ReportRequest, deadline: float) -> NodeReport:
+async def report_here(core: NodeCore, exports: Exports, request: ReportRequest, deadline: float) -> NodeReport:
     """Answer another node's request, or this node's own."""
     if not request.test:
-        loaded = services.exports.loaded
+        loaded = exports.loaded
         return NodeReport(json.dumps(_counts(loaded) if loaded else []))
-    await services.ledger.wait_index(request.index, deadline=deadline)
-    exporter = services.exports.exporter()
+    await core.ledger.wait_index(request.index, deadline=deadline)
+    exporter = exports.exporter()
     exporter.refresh()
     if request.test not in exporter.destinations:
         raise MissingError(f"the destination {request.test} was removed")
     return NodeReport(json.dumps(await try_destination(exporter, exporter.destinations[request.test])))
 
 
-async def gather(services: Services, request: ReportRequest, wait_s: float) -> tuple[list[Any], dict[str, str]]:
+async def gather(core: NodeCore, request: ReportRequest, wait_s: float) -> tuple[list[Any], dict[str, str]]:
     """Return the rows of all trusted nodes, and by name the reason why each other one sent none."""
     rows: list[Any] = []
     silent: dict[str, str] = {}
@@ -48,17 +48,17 @@ async def gather(services: Services, request: ReportRequest, wait_s: float) -> t
     async def ask(member: Member) -> None:
         async with limiter:
             try:
-                report = await services.peers.call(member.node_id, REPORT, request, deadline=deadline)
+                report = await core.peers.call(member.node_id, REPORT, request, deadline=deadline)
             except FreecloudError as error:
                 silent[member.name] = error.what
             else:
                 rows.extend(json.loads(report.rows))
 
     async with trio.open_nursery() as nursery:
-        for member in services.ledger.state.active_members().values():
+        for member in core.ledger.state.active_members().values():
             if not member.trusted:
                 continue
-            if (state := observed(services, member.node_id).state) in ("alive", "suspect"):
+            if (state := observed(core, member.node_id).state) in ("alive", "suspect"):
                 nursery.start_soon(ask, member)
             else:
                 silent[member.name] = f"the node is {state}"

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-import trio
-
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Lane
 from mesh.names import Role
@@ -14,10 +12,11 @@ from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
     from daemon.monitoring.export.exporter import Exporter
     from daemon.monitoring.export.items import Notice, Span
     from daemon.monitoring.export.sinks.base import Delivery
+    from daemon.monitoring.metrics.families import ReadSample
 
 RECORD = "telemetry:destinations"
 """The secret that holds all destinations. Its colon keeps it from apps and from the API for secrets."""
@@ -47,27 +46,27 @@ REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED
 class Exports:
     """Takes this node's telemetry. The signals are "metrics", "logs", "traces" and "alerts"."""
 
-    def __init__(self, server: RpcServer) -> None:
+    def __init__(self, core: NodeCore, read_sample: ReadSample, server: RpcServer) -> None:
+        self._core = core
+        self._read_sample = read_sample
         self.sample_rate = 0.0
         """The share of requests to trace: the highest that a destination asks for."""
         self.names: Mapping[str, Sequence[str]] = {}
         """The destinations of each signal that has any. The pulse announces a change."""
         self.loaded: Exporter | None = None
-        self._started = trio.Event()
         server.register(REPORT, self._report)
 
-    async def run(self, services: Services) -> None:
-        self._services = services
-        self._started.set()
-        while not _has_destinations(services):
-            await services.pulse.wait_after(services.pulse.count)
+    async def run(self) -> None:
+        core = self._core
+        while not _has_destinations(core):
+            await core.pulse.wait_after(core.pulse.count)
         self.exporter()
 
     def exporter(self) -> Exporter:
         if self.loaded is None:
             from daemon.monitoring.export.exporter import Exporter
 
-            self.loaded = Exporter(self._services)
+            self.loaded = Exporter(self._core, self, self._read_sample)
         return self.loaded
 
     def wants(self, signal: str) -> bool:
@@ -88,7 +87,6 @@ class Exports:
 
     async def notify(self, destination: str, notices: Sequence[Notice]) -> Delivery:
         """Make one attempt to deliver notices, within 25 s. It needs no quorum, and a failure is a result."""
-        await self._started.wait()
         return await self.exporter().notify(destination, notices)
 
     def warnings(self) -> list[str]:
@@ -98,10 +96,9 @@ class Exports:
     async def _report(self, caller: Caller, request: ReportRequest) -> NodeReport:
         from daemon.monitoring.export.reports import report_here
 
-        await self._started.wait()
-        return await report_here(self._services, request, caller.deadline)
+        return await report_here(self._core, self, request, caller.deadline)
 
 
-def _has_destinations(services: Services) -> bool:
-    record = services.ledger.state.secrets.get(RECORD)
+def _has_destinations(core: NodeCore) -> bool:
+    record = core.ledger.state.secrets.get(RECORD)
     return record is not None and len(record.ciphertext) > EMPTY_RECORD_BYTES

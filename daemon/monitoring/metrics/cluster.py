@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import trio
 
 from consensus.ledger.records import Member
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import find_member, observed
 from daemon.documents.metrics import Metrics
 from daemon.monitoring.metrics.fields import Key
@@ -40,7 +40,7 @@ WATCH_WAIT_S = 0.35
 Response = Mapping[Key, Sequence[float]]
 
 
-async def read_history(services: Services, query: Query) -> Metrics:
+async def read_history(core: NodeCore, query: Query) -> Metrics:
     """Return the values of the last `query.since_s` seconds.
 
     Raises:
@@ -49,21 +49,21 @@ async def read_history(services: Services, query: Query) -> Metrics:
     """
     now_s = time.time()
     start_s, step_s, steps = time_axis(query.since_s, now_s)
-    return await _gather(services, query, _selection(query, now_s, start_s, step_s, steps), HISTORY_S)
+    return await _gather(core, query, _selection(query, now_s, start_s, step_s, steps), HISTORY_S)
 
 
-async def read_current(services: Services, query: Query) -> Metrics:
+async def read_current(core: NodeCore, query: Query) -> Metrics:
     """Return one value for each series: gauges as of now, and rates of the last seconds. Raises as `read_history`."""
-    return await _gather(services, query, _current(query), CURRENT_S)
+    return await _gather(core, query, _current(query), CURRENT_S)
 
 
-async def watch(services: Services, query: Query, emit: Callable[[Metrics], Awaitable[None]]) -> None:
+async def watch(core: NodeCore, query: Query, emit: Callable[[Metrics], Awaitable[None]]) -> None:
     """Emit the current values every 500 ms until cancelled. Nodes beyond the first 25 are named in `silent`.
 
     Raises what `read_history` or `emit` raises, and never an exception group of its own.
     """
     async with trio.open_nursery() as nursery:
-        poller = _Poller(services, query, nursery)
+        poller = _Poller(core, query, nursery)
         try:
             while True:
                 await emit(await poller.poll())
@@ -77,8 +77,8 @@ async def watch(services: Services, query: Query, emit: Callable[[Metrics], Awai
 class _Poller:
     """Keeps at most one request to each watched node in flight, so that a slow node does not delay the others."""
 
-    def __init__(self, services: Services, query: Query, nursery: trio.Nursery) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, query: Query, nursery: trio.Nursery) -> None:
+        self._core = core
         self._query = query
         self._nursery = nursery
         self._in_flight: dict[NodeId, trio.Event] = {}
@@ -86,8 +86,8 @@ class _Poller:
         self._failure: TooManySeries | None = None
 
     async def poll(self) -> Metrics:
-        members, selection = _members(self._services, self._query), _current(self._query)
-        watched = [each.node_id for each in members if _can_respond(self._services, each)][:WATCHED_NODES_MAX]
+        members, selection = _members(self._core, self._query), _current(self._query)
+        watched = [each.node_id for each in members if _can_respond(self._core, each)][:WATCHED_NODES_MAX]
         idle = [node_id for node_id in watched if node_id not in self._in_flight]
         for node_id in idle:
             self._in_flight[node_id] = trio.Event()
@@ -106,21 +106,21 @@ class _Poller:
 
     async def _request(self, node_id: NodeId, selection: Selection) -> None:
         try:
-            self._responses[node_id] = await _read(self._services, node_id, selection, trio.current_time() + CURRENT_S)
+            self._responses[node_id] = await _read(self._core, node_id, selection, trio.current_time() + CURRENT_S)
         except TooManySeries as error:
             self._failure = error
         self._in_flight.pop(node_id).set()
 
 
-async def _gather(services: Services, query: Query, selection: Selection, wait_s: float) -> Metrics:
+async def _gather(core: NodeCore, query: Query, selection: Selection, wait_s: float) -> Metrics:
     combiner, silent = Combiner(query, selection.steps), []
     limiter = trio.CapacityLimiter(NODES_AT_ONCE)
 
     async def add(member: Member) -> None:
         async with limiter:
             response = None
-            if _can_respond(services, member):
-                response = await _read(services, member.node_id, selection, trio.current_time() + wait_s)
+            if _can_respond(core, member):
+                response = await _read(core, member.node_id, selection, trio.current_time() + wait_s)
             if response is None:
                 silent.append(member.name)
             combiner.add(member.name, {})
@@ -128,7 +128,7 @@ async def _gather(services: Services, query: Query, selection: Selection, wait_s
                 combiner.add(member.name, {key: values})
                 await trio.lowlevel.checkpoint()
 
-    members = _members(services, query)
+    members = _members(core, query)
     try:
         async with trio.open_nursery() as nursery:
             for member in members:
@@ -138,13 +138,13 @@ async def _gather(services: Services, query: Query, selection: Selection, wait_s
     return await trio.to_thread.run_sync(_document, selection, combiner, silent)
 
 
-async def _read(services: Services, node_id: NodeId, selection: Selection, deadline: float) -> Response | None:
+async def _read(core: NodeCore, node_id: NodeId, selection: Selection, deadline: float) -> Response | None:
     """Return the columns of one node, or None if it does not send them in time. Raises only TooManySeries."""
     columns: dict[Key, Sequence[float]] = {}
     method = READ_HISTORY if selection.step_s else READ_CURRENT
     with trio.move_on_at(deadline):
         try:
-            async with services.peers.stream(node_id, method, selection, deadline=deadline) as messages:
+            async with core.peers.stream(node_id, method, selection, deadline=deadline) as messages:
                 async for message in messages:
                     columns.update((key, _unpack(packed, selection.steps)) for key, packed in message.columns)
                     check_size(len(columns), selection.steps)
@@ -161,18 +161,18 @@ def _unpack(packed: bytes, steps: int) -> Sequence[float]:
     return array("d", struct.unpack(f"<{steps}d", packed))
 
 
-def _members(services: Services, query: Query) -> list[Member]:
+def _members(core: NodeCore, query: Query) -> list[Member]:
     """Return the trusted nodes that the query selects: first those that run its app, then this one, then by name."""
-    state = services.ledger.state
-    members = [find_member(services, query.node)] if query.node else list(state.active_members().values())
+    state = core.ledger.state
+    members = [find_member(core, query.node)] if query.node else list(state.active_members().values())
     hosts = {each.node for each in state.assignments.values() if each.app == query.app}
-    me = services.identity.node_id
+    me = core.identity.node_id
     members.sort(key=lambda each: (each.node_id not in hosts, each.node_id != me, each.name))
     return [member for member in members if member.trusted]
 
 
-def _can_respond(services: Services, member: Member) -> bool:
-    seen = observed(services, member.node_id)
+def _can_respond(core: NodeCore, member: Member) -> bool:
+    seen = observed(core, member.node_id)
     level = member.feature_level if seen.record is None else seen.record.feature_level
     return seen.state in ("alive", "suspect") and level >= METRICS_LEVEL
 

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import state_of
 from daemon.monitoring.metrics.fields import Key, Values
+from daemon.monitoring.metrics.recorder import Recorder
+from daemon.sql.database import Database
 from gossip.record import ReplicaHealth
+from scheduler.agent.runner import Runner
+from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.traffic import STATUS_CLASSES
+from storage.maintenance.audit import Census
 
 PREFIX = "freecloud_"
 
@@ -57,38 +62,45 @@ HISTOGRAM = "request_duration_seconds"
 Histograms = dict[tuple[str, str], tuple[list[int], float]]
 """By app and replica: the requests in each bucket, and their total duration."""
 
+ReadSample = Callable[[], Awaitable[tuple[str, Values, Histograms]]]
+"""`read_sample`, bound to a node's components."""
 
-async def read_sample(services: Services) -> tuple[str, Values, Histograms]:
+
+async def read_sample(
+    core: NodeCore, census: Census, database: Database, ingress: Ingress, metrics: Recorder, runner: Runner
+) -> tuple[str, Values, Histograms]:
     """Return this node's name and the current values of its metrics."""
-    values = {**await services.metrics.source.sample(), **dict(_read_statistics(services))}
+    values = {**await metrics.source.sample(), **dict(_read_statistics(core, census, database, ingress, runner))}
     histograms: Histograms = {}
-    for (app, replica), counts in services.ingress.accounts.traffic.counts().items():
+    for (app, replica), counts in ingress.accounts.traffic.counts().items():
         histograms[app, replica] = list(counts.buckets), counts.duration_s
         for code, count in zip(STATUS_CLASSES, counts.classes, strict=True):
             values["requests", app, replica, code] = count  # zeros too, or rate() would miss the first error
-    member = services.ledger.state.members.get(services.identity.node_id)
-    return member.name if member else services.config.name, values, histograms
+    member = core.ledger.state.members.get(core.identity.node_id)
+    return member.name if member else core.config.name, values, histograms
 
 
-def _read_statistics(services: Services) -> Iterator[tuple[Key, float]]:
+def _read_statistics(
+    core: NodeCore, census: Census, database: Database, ingress: Ingress, runner: Runner
+) -> Iterator[tuple[Key, float]]:
     """Yield the figures that are exported without being kept in the history."""
-    ledger, ingress = services.ledger, services.ingress.statistics()
+    ledger, traffic = core.ledger, ingress.statistics()
     quorum, members = ledger.quorum(), ledger.state.active_members().values()
     of_node = {
-        "requests_in_flight": ingress.in_flight,
-        "request_retries": ingress.retries,
-        "sql_connections": services.database.statistics().connections,
-        "unreadable_objects": services.census.lost,
+        "requests_in_flight": traffic.in_flight,
+        "request_retries": traffic.retries,
+        "sql_connections": database.statistics().connections,
+        "unreadable_objects": census.lost,
         "raft_is_leader": int(ledger.is_leader),
         "raft_term": ledger.term,
         "raft_proposals": ledger.proposals.statistics().proposals,
         "raft_voters": len(quorum.voters),
         "raft_voters_reached": len(quorum.reached),
         "nodes": len(members),
-        "nodes_down": sum(state_of(services, member) == "down" for member in members),
+        "nodes_down": sum(state_of(core, member) == "down" for member in members),
     }
     for field, value in of_node.items():
         yield (field, "", "", ""), value
-    for report in services.runner.reports():
+    for report in runner.reports():
         yield ("app_restarts", report.app, report.replica_id, ""), report.restarts
         yield ("app_healthy", report.app, report.replica_id, ""), int(report.health is ReplicaHealth.HEALTHY)

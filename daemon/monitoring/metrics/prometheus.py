@@ -10,19 +10,19 @@ from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, generate_latest
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from daemon.api.services import Services
 from daemon.monitoring.export.counters import HELP, export_samples
 from daemon.monitoring.export.items import Labels
-from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, REPLICA, Histograms, read_sample
+from daemon.monitoring.export.service import Exports
+from daemon.monitoring.metrics.families import FAMILIES, HISTOGRAM, LABELS, PREFIX, REPLICA, Histograms, ReadSample
 from daemon.monitoring.metrics.fields import Values
 from daemon.web.answers import Content, Give
 from scheduler.ingress.traffic import LATENCY_BOUNDS_S
 
 
-async def scrape(services: Services) -> Content:
+async def scrape(exports: Exports, read_sample: ReadSample) -> Content:
     """Return the response to a scrape. It describes this node only."""
-    exporter = services.exports.loaded
-    snapshot = _Snapshot(*await read_sample(services), list(export_samples(exporter)) if exporter else ())
+    exporter = exports.loaded
+    snapshot = _Snapshot(*await read_sample(), list(export_samples(exporter)) if exporter else ())
     text = await trio.to_thread.run_sync(generate_latest, snapshot)
 
     async def read(give: Give) -> None:

@@ -7,11 +7,13 @@ from math import inf
 import trio
 
 from consensus.ledger.ledger_vault import VaultEntry
-from daemon.api.services import Services
 from daemon.base.children import Child, Message
 from daemon.base.clock import wall_ms
+from daemon.cluster.core import NodeCore
+from daemon.edge.sleep.service import SleepService
 from daemon.providers.keeper.notices import due_ms, restored_login
 from daemon.providers.keeper.process import start_child
+from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UNLOCK_S
 from mesh.backoff import Backoff
 from mesh.errors import DeadlineError, FreecloudError, RefusedError
@@ -35,9 +37,9 @@ SETTLE_S = 0.2
 
 
 class Duties:
-    def __init__(self, services: Services) -> None:
-        self._rotations = _Rotations(services)
-        self._watcher = _Watcher(services)
+    def __init__(self, core: NodeCore, keeper: Keeper, sleep: SleepService) -> None:
+        self._rotations = _Rotations(core, keeper)
+        self._watcher = _Watcher(core, sleep)
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -63,18 +65,19 @@ class _Attempts:
 
 
 class _Rotations:
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, keeper: Keeper) -> None:
+        self._core = core
+        self._keeper = keeper
         self._attempts: dict[str, _Attempts] = {}
         self._unlocked: tuple[trio.CancelScope, trio.Event] | None = None
 
     async def run(self) -> None:
-        wait = self._services.pulse.reader()
+        wait = self._core.pulse.reader()
         while True:
             wake_at = inf
             for name in sorted(PROVIDERS):
                 if (start_at := self._start_at(name)) <= trio.current_time():
-                    await self._rotate(self._services.ledger.state.vault.entries[name])
+                    await self._rotate(self._core.ledger.state.vault.entries[name])
                 wake_at = min(wake_at, start_at)
             await wait(wake_at)
             await trio.sleep(SETTLE_S)
@@ -89,13 +92,13 @@ class _Rotations:
         return [each.failure for name, each in sorted(self._attempts.items()) if each.failure and self._is_due(name)]
 
     def _is_due(self, name: str) -> bool:
-        entry = self._services.ledger.state.vault.entries.get(name)
+        entry = self._core.ledger.state.vault.entries.get(name)
         is_same = entry is not None and entry.issued_ms == self._attempts[name].issued_ms
         return is_same and self._remaining_s(name) <= 0
 
     def _remaining_s(self, name: str) -> float:
         """Return the time until an entry is due for a rotation that needs no user."""
-        state = self._services.ledger.state
+        state = self._core.ledger.state
         entry = state.vault.entries.get(name)
         if entry is None or not policy.is_automatic(PROVIDERS[name], entry.kind, entry.rotation):
             return inf
@@ -106,17 +109,17 @@ class _Rotations:
 
     def _start_at(self, name: str) -> float:
         """Return the time at which to rotate an entry or to look at it again."""
-        services, now, remaining_s = self._services, trio.current_time(), self._remaining_s(name)
-        entry = services.ledger.state.vault.entries.get(name)
-        if entry is None or remaining_s == inf or not (self._keeps(entry) or services.vault_key.remaining_s()):
+        core, now, remaining_s = self._core, trio.current_time(), self._remaining_s(name)
+        entry = core.ledger.state.vault.entries.get(name)
+        if entry is None or remaining_s == inf or not (self._keeps(entry) or core.vault_key.remaining_s()):
             return inf
         if remaining_s > 0:
             return now + min(remaining_s + SETTLE_S, CHECK_S_MAX)
-        if services.keeper.has_running_task():  # it may use, rotate or revoke this token; its end beats the pulse
+        if self._keeper.has_running_task():  # it may use, rotate or revoke this token; its end beats the pulse
             return inf
-        if (pause_s := services.vault_key.remaining_s() - UNLOCK_S + AFTER_UNLOCK_S) > 0:
+        if (pause_s := core.vault_key.remaining_s() - UNLOCK_S + AFTER_UNLOCK_S) > 0:
             return now + pause_s
-        if services.ledger.leader is None:
+        if core.ledger.leader is None:
             return now + RETRY_S_MIN
         attempts = self._attempts.get(name)
         if attempts is None or attempts.issued_ms != entry.issued_ms:
@@ -126,10 +129,10 @@ class _Rotations:
         return attempts.not_before
 
     def _keeps(self, entry: VaultEntry) -> bool:
-        return self._services.identity.node_id in entry.keepers
+        return self._core.identity.node_id in entry.keepers
 
     async def _rotate(self, entry: VaultEntry) -> None:
-        attempts, title, note = self._attempts[entry.name], PROVIDERS[entry.name].title, self._services.events.add
+        attempts, title, note = self._attempts[entry.name], PROVIDERS[entry.name].title, self._core.events.add
         scope, ended = trio.CancelScope(), trio.Event()
         self._unlocked = None if self._keeps(entry) else (scope, ended)
         try:
@@ -154,7 +157,7 @@ class _Rotations:
     async def _run_child(self, entry: VaultEntry) -> Message:
         job = {"job": "rotate", "provider": entry.name, "issued_ms": entry.issued_ms}
         with trio.move_on_after(ROTATE_S_MAX):
-            async with start_child(self._services, job, as_keeper=self._keeps(entry)) as child:
+            async with start_child(self._core, job, as_keeper=self._keeps(entry)) as child:
                 result: Message = (await child.follow(lambda message: None))["result"]
                 return result
         raise DeadlineError(f"it took longer than {ROTATE_S_MAX:.0f} s")
@@ -163,12 +166,13 @@ class _Rotations:
 class _Watcher:
     """Runs one child while any node sleeps whose provider's credential this node keeps."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore, sleep: SleepService) -> None:
+        self._core = core
+        self._sleep = sleep
         self._troubles: dict[str, str] = {}  # by node name; "" stands for the child itself
 
     async def run(self) -> None:
-        pulse, backoff = self._services.pulse, Backoff(RESTART_S_MIN, RESTART_S_MAX, stable_s=RESTART_S_MAX)
+        pulse, backoff = self._core.pulse, Backoff(RESTART_S_MIN, RESTART_S_MAX, stable_s=RESTART_S_MAX)
         while True:
             while not self._sleepers():
                 await pulse.wait_after(pulse.count)
@@ -185,12 +189,12 @@ class _Watcher:
         return [text for name, text in sorted(self._troubles.items()) if name in names or (names and not name)]
 
     def _sleepers(self) -> list[Message]:
-        services, found = self._services, []
-        state = services.ledger.state
+        core, found = self._core, []
+        state = core.ledger.state
         for node_id in sorted(state.sleep.nodes):
             record = state.services.of_node(node_id)
             entry = state.vault.entries.get(record.provider) if record else None
-            if record and entry and services.identity.node_id in entry.keepers and services.sleep.is_paused(node_id):
+            if record and entry and core.identity.node_id in entry.keepers and self._sleep.is_paused(node_id):
                 fields = ("name", "provider", "workspace", "service_id", "service_name", "url")
                 found.append(
                     {"id": node_id, "revision": entry.revision} | {one: getattr(record, one) for one in fields}
@@ -200,7 +204,7 @@ class _Watcher:
     async def _watch(self) -> FreecloudError | None:
         """Run the child until no node sleeps, or return the reason why it ended."""
         try:
-            async with start_child(self._services, {"job": "watch"}, as_keeper=True) as child:
+            async with start_child(self._core, {"job": "watch"}, as_keeper=True) as child:
                 failure = None
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._send_lists, child, nursery.cancel_scope)
@@ -214,7 +218,7 @@ class _Watcher:
             return error
 
     async def _send_lists(self, child: Child, scope: trio.CancelScope) -> None:
-        wait, sent = self._services.pulse.reader(), None
+        wait, sent = self._core.pulse.reader(), None
         while nodes := self._sleepers():
             if nodes != sent:
                 await child.send({"nodes": nodes})
@@ -231,5 +235,5 @@ class _Watcher:
             return
         text = f"visitors cannot wake {name or 'sleeping nodes'} through this node: {trouble}"
         if name not in self._troubles:
-            self._services.events.add("keeper.failed", text)
+            self._core.events.add("keeper.failed", text)
         self._troubles[name] = text

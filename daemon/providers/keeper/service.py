@@ -5,29 +5,32 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.edge.sleep.service import SleepService
     from daemon.providers.keeper.duties import Duties
     from daemon.providers.keeper.tasks import Tasks
 
 
 class Keeper:
-    def __init__(self) -> None:
+    def __init__(self, core: NodeCore, sleep: SleepService) -> None:
+        self._core = core
+        self._sleep = sleep
         self._duties: Duties | None = None
         self._tasks: Tasks | None = None
 
-    async def run(self, services: Services) -> None:
-        while not _can_read_an_entry(services):
-            await services.pulse.wait_after(services.pulse.count)
+    async def run(self) -> None:
+        while not _can_read_an_entry(self._core):
+            await self._core.pulse.wait_after(self._core.pulse.count)
         from daemon.providers.keeper.duties import Duties
 
-        self._duties = Duties(services)
+        self._duties = Duties(self._core, self, self._sleep)
         await self._duties.run()
 
-    def tasks(self, services: Services) -> Tasks:
+    def tasks(self) -> Tasks:
         if self._tasks is None:
             from daemon.providers.keeper.tasks import Tasks
 
-            self._tasks = Tasks(services)
+            self._tasks = Tasks(self._core)
         return self._tasks
 
     def has_running_task(self) -> bool:
@@ -40,15 +43,15 @@ class Keeper:
         if self._tasks is not None:
             await self._tasks.stop_all()
 
-    def warnings(self, services: Services) -> list[str]:
-        if not services.ledger.state.vault.entries:
+    def warnings(self) -> list[str]:
+        if not self._core.ledger.state.vault.entries:
             return []
         from daemon.providers.keeper.notices import rotation_warnings
 
         failures = self._duties.warnings() if self._duties else []
-        return [*rotation_warnings(services.ledger.state), *failures]
+        return [*rotation_warnings(self._core.ledger.state), *failures]
 
 
-def _can_read_an_entry(services: Services) -> bool:
-    entries = services.ledger.state.vault.entries.values()
-    return any(services.identity.node_id in entry.keepers or services.vault_key.remaining_s() for entry in entries)
+def _can_read_an_entry(core: NodeCore) -> bool:
+    entries = core.ledger.state.vault.entries.values()
+    return any(core.identity.node_id in entry.keepers or core.vault_key.remaining_s() for entry in entries)

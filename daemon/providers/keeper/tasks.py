@@ -8,9 +8,9 @@ from functools import partial
 
 import trio
 
-from daemon.api.services import Services
 from daemon.base.children import Message
 from daemon.base.clock import wall_ms, when
+from daemon.cluster.core import NodeCore
 from daemon.documents.provider_tasks import ProviderTask, TaskRequest
 from daemon.providers.keeper.process import locked, start_child
 from daemon.web.problems import problem
@@ -95,8 +95,8 @@ class _Task:
 class Tasks:
     """The running and the latest tasks of this node."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(self, core: NodeCore) -> None:
+        self._core = core
         self._tasks: dict[str, _Task] = {}  # oldest first
 
     def documents(self) -> list[ProviderTask]:
@@ -110,7 +110,7 @@ class Tasks:
         return self._find(task_id).document
 
     def start(self, request: TaskRequest, caller: str) -> ProviderTask:
-        if not self._services.vault_key.remaining_s():
+        if not self._core.vault_key.remaining_s():
             raise locked()
         task, running = _Task(request), self._running()
         if any(each.subject == task.subject for each in running):
@@ -121,8 +121,8 @@ class Tasks:
         if len(self._tasks) >= KEPT_MAX:
             del self._tasks[next(key for key, each in self._tasks.items() if each.ended.is_set())]
         self._tasks[task.document["id"]] = task
-        self._services.tasks.start("provider task", partial(self._run, task, caller), restarts=False)
-        self._services.pulse.beat()
+        self._core.tasks.start("provider task", partial(self._run, task, caller), restarts=False)
+        self._core.pulse.beat()
         return task.document
 
     async def remove(self, task_id: str) -> ProviderTask:
@@ -130,7 +130,7 @@ class Tasks:
         task = self._find(task_id)
         if task.ended.is_set():
             del self._tasks[task_id]
-            self._services.pulse.beat()
+            self._core.pulse.beat()
         else:
             task.stop(FailedError("the task was cancelled", hint=REPEAT, code="task.cancelled"))
             await task.ended.wait()
@@ -154,26 +154,26 @@ class Tasks:
         return self._tasks[task_id]
 
     async def _run(self, task: _Task, caller: str) -> None:
-        document, services = task.document, self._services
+        document, core = task.document, self._core
         started = f"{_one_line(task.subject)}, started by {caller}"
         try:
             last = await self._follow(task)
         except FreecloudError as error:
             document["state"], document["problem"] = "failed", problem(error)
-            services.events.add("provider.task-failed", f"{started}: {_one_line(str(error))}")
+            core.events.add("provider.task-failed", f"{started}: {_one_line(str(error))}")
         else:
             if "question" in last:
                 document["state"], document["question"] = "question", last["question"]
             else:
                 document["state"], document["result"] = "done", last["result"]
-                services.events.add("provider.task-done", f"{started}: {_one_line(last['result']['summary'])}")
+                core.events.add("provider.task-done", f"{started}: {_one_line(last['result']['summary'])}")
         finally:
             if document["state"] == "running":
                 failure = FailedError("the task ended unexpectedly", hint="see `freecloud status`")
                 document["state"], document["problem"] = "failed", problem(failure)
             document["ended_at"] = when(wall_ms())
             task.ended.set()
-            services.pulse.beat()
+            core.pulse.beat()
 
     async def _follow(self, task: _Task) -> Message:
         lines = task.document["progress"]
@@ -181,11 +181,11 @@ class Tasks:
         def add_line(message: Message) -> None:
             lines.append(_one_line(message["progress"]))
             del lines[:-LINES_MAX]
-            self._services.pulse.beat()
+            self._core.pulse.beat()
 
         with task.scope:
             job = {"job": "task", "request": task.document["request"]}
-            async with start_child(self._services, job, as_keeper=False) as child:
+            async with start_child(self._core, job, as_keeper=False) as child:
                 return await child.follow(add_line)
         raise task.stop_reason
 

@@ -26,7 +26,7 @@ from query.shards.shard_map import INSTANCE_PREFIX
 from query.store.tables import StoreTables
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
 
 ASK_S = 10.0
 """For a holder to answer, including the start of its SQL process."""
@@ -47,8 +47,8 @@ ResponseT = TypeVar("ResponseT")
 class Cluster:
     """Made between two entries, on a node whose store has had a sharded table."""
 
-    def __init__(self, services: Services, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
-        self._services, self._store, self._calls = services, store, calls
+    def __init__(self, core: NodeCore, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
+        self._core, self._store, self._calls = core, store, calls
         self._stored = self._read(with_marks=False)
 
     async def facts(self, *, with_marks: bool = False) -> Facts:
@@ -67,14 +67,14 @@ class Cluster:
             return _stored_facts(tables.connection, self._store.applied, with_marks)
 
     def _nodes(self) -> dict[str, Candidate]:
-        state, now = self._services.ledger.state, trio.current_time()
-        sights = self._services.views.sights(state)
+        state, now = self._core.ledger.state, trio.current_time()
+        sights = self._core.views.sights(state)
         nodes: dict[str, Candidate] = {}
         for node, member in sorted(state.active_members().items()):
             if not member.trusted:
                 continue
             offer, out = state.layout.offers.get(node), state.outs.get(node)
-            seen = None if node == self._services.identity.node_id else sights.get(node)
+            seen = None if node == self._core.identity.node_id else sights.get(node)
             absent_s = None
             if seen is not None and seen.sight in (Sight.DOWN, Sight.LEFT, Sight.AWAY):
                 absent_s = max(0.0, now - seen.since, (wall_ms() - out.since_ms) / 1000 if out else 0.0)

@@ -19,7 +19,7 @@ from query.store.proposing import propose
 from query.store.refusals import CODE
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
 
 ROUND_S = 3.0
 """A round ends without the holders that have been silent for this long. Their reports count in a later round."""
@@ -31,16 +31,16 @@ TRIMS_MAX = 8
 """Entries that only trim, between two rounds."""
 
 
-async def propose_change(services: Services, entry: MapEntry, deadline: float) -> str:
+async def propose_change(core: NodeCore, entry: MapEntry, deadline: float) -> str:
     """Apply an entry to the shard map, and return its result. It raises like `Ledger.propose`."""
-    return (await propose(services.ledger, SQL.encode(entry), deadline=deadline, level=SHARDS_LEVEL)).detail
+    return (await propose(core.ledger, SQL.encode(entry), deadline=deadline, level=SHARDS_LEVEL)).detail
 
 
 class Leadership:
-    def __init__(self, services: Services, cluster: Cluster, term: Term) -> None:
-        self._services, self._cluster, self._ledger = services, cluster, services.ledger
+    def __init__(self, core: NodeCore, cluster: Cluster, term: Term) -> None:
+        self._core, self._cluster, self._ledger = core, cluster, core.ledger
         self._term = term
-        self._coordinator = Coordinator(services.config.limits.files_repair_after_s)
+        self._coordinator = Coordinator(core.config.limits.files_repair_after_s)
         self._answered = trio.Event()
         self._refusal = ""
 
@@ -49,7 +49,7 @@ class Leadership:
         coordinator = self._coordinator
         async with trio.open_nursery() as nursery:
             while self._term.is_current():
-                applied, pulse = self._ledger.state.applied, self._services.pulse.count
+                applied, pulse = self._ledger.state.applied, self._core.pulse.count
                 facts = await self._cluster.facts()
                 polls = coordinator.polls(trio.current_time(), facts)
                 if polls is None:
@@ -82,24 +82,24 @@ class Leadership:
                     waiting.cancel()
 
                 nursery.start_soon(wait_for_entry)
-                await self._services.pulse.wait_after(pulse)
+                await self._core.pulse.wait_after(pulse)
                 waiting.cancel()
 
     async def _carry_out(self, decision: Decision) -> None:
         try:
             result = ""
             for entry in decision.entries:
-                result = await propose_change(self._services, entry, trio.current_time() + PROPOSE_S)
+                result = await propose_change(self._core, entry, trio.current_time() + PROPOSE_S)
             for kind, text in decision.events:
-                self._services.events.add(kind, text)
+                self._core.events.add(kind, text)
             for _ in range(TRIMS_MAX):
                 if result == MORE_TO_TRIM:
                     trim = Advance((await self._cluster.facts()).map.version, 0, ())
-                    result = await propose_change(self._services, trim, trio.current_time() + PROPOSE_S)
+                    result = await propose_change(self._core, trim, trio.current_time() + PROPOSE_S)
         except FreecloudError as error:
             if error.stable_code != f"{CODE}40001" and str(error) != self._refusal:  # 40001: the map has changed
                 self._refusal = str(error)
-                self._services.events.add("shards.refused", f"cannot update the shard map: {error}")
+                self._core.events.add("shards.refused", f"cannot update the shard map: {error}")
             await trio.sleep(RETRY_S)
         else:
             self._refusal = ""

@@ -21,7 +21,8 @@ from query.shards.transitions import PINNED_MAX, Forget, Pin
 from query.store.refusals import CODE
 
 if TYPE_CHECKING:
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
+    from daemon.sql.shards.service import Shards
 
 SEE = "see `freecloud db shards`"
 
@@ -62,12 +63,12 @@ class Overview:
     warnings: tuple[str, ...]
 
 
-async def overview(services: Services, table: int = 0) -> Overview | None:
+async def overview(shards: Shards, table: int = 0) -> Overview | None:
     """Describe the shards, with the sizes of one table or of all. Return None if nothing was ever sharded.
 
     This needs no quorum. It asks every holder that is not known to be down, and waits at most `cluster.ASK_S`.
     """
-    if (cluster := await services.shards.between_entries(services)) is None:
+    if (cluster := await shards.between_entries()) is None:
         return None
     facts = await cluster.facts()
     responses = await cluster.ask_all(facts, [one.id for one in facts.map.holders], Measure(table), Sizes)
@@ -138,7 +139,9 @@ def _shards(facts: Facts, sizes: dict[str, dict[int, tuple[int, int]]]) -> tuple
     return tuple(found)
 
 
-async def pin(services: Services, shard: str, holders: Sequence[str], *, deadline: float) -> tuple[str, ...]:
+async def pin(
+    core: NodeCore, shards: Shards, shard: str, holders: Sequence[str], *, deadline: float
+) -> tuple[str, ...]:
     """Restrict a named shard to these holders, or to none in particular, and return their names.
 
     The shard gets up to three copies among them. It moves after this returns.
@@ -148,19 +151,19 @@ async def pin(services: Services, shard: str, holders: Sequence[str], *, deadlin
         RefusedError: A holder cannot store shards.
         UsageError: There are too many holders.
     """
-    facts = await (await _cluster(services, deadline)).facts()
+    facts = await (await _cluster(core, shards, deadline)).facts()
     if all(one.name != shard for one in facts.map.named):
         raise MissingError(f"no shard is named {shard!r}", why="names come from a table's shard_map", hint=SEE)
-    ids = sorted({_holder_id(services, facts, name) for name in holders})
+    ids = sorted({_holder_id(core, facts, name) for name in holders})
     if len(ids) > PINNED_MAX:
         raise UsageError(f"cannot pin a shard to {len(ids)} holders", why=f"the limit is {PINNED_MAX}")
-    await propose_change(services, Pin(shard, tuple(ids)), deadline)
+    await propose_change(core, Pin(shard, tuple(ids)), deadline)
     names = tuple(sorted(map(facts.name, ids)))
-    services.events.add("shards.pinned", f"shard {shard} is pinned to {', '.join(names) or 'no holder in particular'}")
+    core.events.add("shards.pinned", f"shard {shard} is pinned to {', '.join(names) or 'no holder in particular'}")
     return names
 
 
-def _holder_id(services: Services, facts: Facts, name: str) -> str:
+def _holder_id(core: NodeCore, facts: Facts, name: str) -> str:
     """Resolve a node's name or id, or an instance's name with or without its prefix."""
     instance = INSTANCE_PREFIX + name.removeprefix(INSTANCE_PREFIX)
     is_node = any(one.name == name and one.is_node for one in facts.candidates.values())
@@ -169,27 +172,27 @@ def _holder_id(services: Services, facts: Facts, name: str) -> str:
     elif name == instance:
         raise MissingError(f"no instance named {name!r} is attached as a holder", hint="see the view db_instances")
     else:
-        holder = find_member(services, name).node_id
+        holder = find_member(core, name).node_id
     if all(one.id != holder or one.is_draining for one in facts.usable()):
         why = "a holder is an attached instance, or a trusted node that may vote, and is not draining or detaching"
         raise RefusedError(f"{name} cannot store shards", why=why, code="shards.holder")
     return holder
 
 
-async def forget(services: Services, shards: Sequence[str] | None, *, deadline: float) -> tuple[int, ...]:
+async def forget(core: NodeCore, shards: Shards, names: Sequence[str] | None, *, deadline: float) -> tuple[int, ...]:
     """Give up the rows of shards without a valid, reachable copy, so that they can be used again. Return their numbers.
 
     Args:
-        shards: Numbers or names; None: every such shard.
+        names: Numbers or names; None: every such shard.
 
     Raises:
         MissingError: A shard does not exist.
         RefusedError: A shard has a valid copy; nothing was changed.
         ConflictError: The shard map changed meanwhile; nothing was changed.
     """
-    cluster = await _cluster(services, deadline)
+    cluster = await _cluster(core, shards, deadline)
     facts = await cluster.facts()
-    chosen = None if shards is None else {_shard_number(facts, shard): shard for shard in shards}
+    chosen = None if names is None else {_shard_number(facts, name): name for name in names}
     reports = await cluster.reports(facts)
     places = facts.map.all_places()
     lost = {shard for shard, place in places.items() if place.floor and not valid_copies(facts, shard, reports)}
@@ -201,12 +204,12 @@ async def forget(services: Services, shards: Sequence[str] | None, *, deadline: 
     numbers = tuple(sorted(lost if chosen is None else chosen))
     if numbers:
         try:
-            await propose_change(services, Forget(facts.map.version, numbers), deadline)
+            await propose_change(core, Forget(facts.map.version, numbers), deadline)
         except FreecloudError as error:
             if error.stable_code != f"{CODE}40001":
                 raise
             raise ConflictError("the shards moved while their copies were checked", hint="try again") from error
-        services.events.add("shards.lost", f"shards whose rows were given up: {len(numbers)}")
+        core.events.add("shards.lost", f"shards whose rows were given up: {len(numbers)}")
     return numbers
 
 
@@ -220,8 +223,8 @@ def _shard_number(facts: Facts, shard: str) -> int:
     return numbers[shard]
 
 
-async def _cluster(services: Services, deadline: float) -> Cluster:
-    await services.ledger.read_barrier(deadline=deadline)
-    if (cluster := await services.shards.between_entries(services)) is None:
+async def _cluster(core: NodeCore, shards: Shards, deadline: float) -> Cluster:
+    await core.ledger.read_barrier(deadline=deadline)
+    if (cluster := await shards.between_entries()) is None:
         raise MissingError("there are no shards", hint="create a table `WITH (shard_key = COLUMN)`")
     return cluster

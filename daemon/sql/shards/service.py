@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -15,7 +14,7 @@ from mesh.errors import DamagedError
 if TYPE_CHECKING:
     from consensus.fsm.sqlite_part import SqlitePart
     from consensus.ledger.records import Member
-    from daemon.api.services import Services
+    from daemon.cluster.core import NodeCore
     from daemon.sql.shards.calls import ShardCalls
     from daemon.sql.shards.cluster import Cluster
     from mesh.names import NodeId
@@ -26,11 +25,12 @@ LOOK_S = 0.5
 
 
 class Shards:
-    def __init__(self, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
+    def __init__(self, core: NodeCore, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
+        self._core = core
         self._store, self._calls = store, calls
         self._cluster: Cluster | None = None
 
-    def cluster(self, services: Services) -> Cluster | None:
+    def cluster(self) -> Cluster | None:
         """Return the access to the shards, or None if this node's store has never had a sharded table."""
         store = self._store
         if self._cluster is None and store.applied and not store.wanted and not store.is_changing:
@@ -39,39 +39,39 @@ class Shards:
             if is_used:
                 from daemon.sql.shards.cluster import Cluster
 
-                self._cluster = Cluster(services, store, self._calls)
+                self._cluster = Cluster(self._core, store, self._calls)
         return self._cluster
 
-    async def between_entries(self, services: Services) -> Cluster | None:
+    async def between_entries(self) -> Cluster | None:
         """Return `cluster` after any long entry that is being applied."""
         while self._cluster is None and self._store.is_changing:  # noqa: ASYNC110 - the store has no signal for this
             await trio.sleep(LOOK_S / 10)
-        return self.cluster(services)
+        return self.cluster()
 
-    async def run(self, services: Services) -> None:
+    async def run(self) -> None:
         """Coordinate the shards whenever this node leads. A damaged store ends this task, and the node."""
         with suppress(DamagedError):
-            await while_leading(services.ledger, services.pulse.reader(), partial(self._lead, services))
+            await while_leading(self._core.ledger, self._core.pulse.reader(), self._lead)
 
-    async def _lead(self, services: Services, term: Term) -> None:
+    async def _lead(self, term: Term) -> None:
         while term.is_current():
-            applied = services.ledger.state.applied
-            if (cluster := await self.between_entries(services)) is None:
-                await services.ledger.wait_index(applied + 1, deadline=inf)
+            applied = self._core.ledger.state.applied
+            if (cluster := await self.between_entries()) is None:
+                await self._core.ledger.wait_index(applied + 1, deadline=inf)
                 await trio.sleep(LOOK_S)
             else:
                 from daemon.sql.shards.leading import Leadership
 
-                await Leadership(services, cluster, term).run()
+                await Leadership(self._core, cluster, term).run()
 
-    def warnings(self, services: Services) -> list[str]:
-        return [] if (cluster := self.cluster(services)) is None else cluster.warnings()
+    def warnings(self) -> list[str]:
+        return [] if (cluster := self.cluster()) is None else cluster.warnings()
 
-    def left_on(self, services: Services, member: Member) -> int:
+    def left_on(self, member: Member) -> int:
         """Count the shards that have yet to be copied from a draining node."""
-        return 0 if (cluster := self.cluster(services)) is None else cluster.left_on(member)
+        return 0 if (cluster := self.cluster()) is None else cluster.left_on(member)
 
-    async def check_removal(self, services: Services, member: Member) -> frozenset[NodeId]:
+    async def check_removal(self, member: Member) -> frozenset[NodeId]:
         """See `Cluster.check_removal`."""
-        cluster = await self.between_entries(services) if member.trusted else None
+        cluster = await self.between_entries() if member.trusted else None
         return frozenset() if cluster is None else await cluster.check_removal(member)

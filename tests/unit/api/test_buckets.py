@@ -226,7 +226,7 @@ async def test_what_compresses_leaves_more_room_than_its_size_tells() -> None:
             ),
         )
         try:
-            await check_room(cast(Services, cast(Any, services)), announced_bytes)
+            await check_room(services, services.chunks, services.files, announced_bytes)
         except ExhaustedError:
             return False
         return True

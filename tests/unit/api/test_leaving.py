@@ -55,7 +55,7 @@ def services_of(
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
         census=SimpleNamespace(spare=AsyncMock(return_value=Spared())),
-        shards=SimpleNamespace(left_on=lambda services, member: 0),
+        shards=SimpleNamespace(left_on=lambda member: 0),
         pulse=Pulse(),
     )
     return cast(Services, cast(Any, services))

@@ -133,4 +133,8 @@ def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatc
         files=SimpleNamespace(refresh=AsyncMock(), bucket=lambda name: SimpleNamespace(bucket_id="new")),
         keys=None,
     )
-    assert [each for each in trio.run(saving.read_section, services, "apps") if each[0] == "bucket_settings"] == [new]
+    assert [
+        each
+        for each in trio.run(saving.read_section, services, services.files, None, "apps")
+        if each[0] == "bucket_settings"
+    ] == [new]

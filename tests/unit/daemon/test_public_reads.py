@@ -57,9 +57,9 @@ class Node:
         monkeypatch.setattr(server.files, "refresh", lambda *_, **__: _current())
         api = SimpleNamespace(names=("cloud.example.com:8443", "photos.example.net", "example.net"), s3_url="")
         services: Any = SimpleNamespace(
-            ledger=SimpleNamespace(state=self.state), files=server.files, keys=None, config=SimpleNamespace(api=api)
+            ledger=SimpleNamespace(state=self.state), keys=None, config=SimpleNamespace(api=api)
         )
-        self.services, self.directory = services, directory.Directory(services)
+        self.services, self.directory = services, directory.Directory(services, None, server.files)
         server.app = S3App(replace(server.app._context, public=self.directory))
 
     def store(self, settings: Settings) -> None:

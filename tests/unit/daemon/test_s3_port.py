@@ -55,7 +55,7 @@ async def test_a_bug_is_logged_without_the_bucket_and_the_key(
 ) -> None:
     keep_names_out_of_the_log()
     monkeypatch.setattr(port, "S3App", lambda context: AsyncMock(side_effect=KeyError("heron")))
-    async with wire_to(asgi_handler(port.S3Port(MagicMock()))) as wire:
+    async with wire_to(asgi_handler(port.S3Port(*[MagicMock()] * 6))) as wire:
         await wire.send(b"GET /photos/heron HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
         assert (await wire.receive_to_end()).startswith(b"HTTP/1.1 500")
     assert "KeyError" in caplog.text

@@ -75,7 +75,7 @@ def mesh(monkeypatch: pytest.MonkeyPatch) -> Mesh:
 async def test_the_overview_shows_sizes_and_which_holders_answer(mesh: Mesh) -> None:
     silent = mesh.world.valid(1)[0]
     mesh.world.holders[silent].is_mute = True
-    found = await overview(mesh.services)
+    found = await overview(mesh.services, mesh.services.shards)
     assert found is not None and sum(one.shards for one in found.holders) == 3 * len(found.shards)
     assert [(one.name, one.detail, one.rows) for one in found.holders if one.state != "ok"] == [
         (silent, "no route", None)
@@ -94,28 +94,33 @@ async def test_a_pin_takes_only_holders_that_can_store_shards(mesh: Mesh) -> Non
         ("eu", "n3", RefusedError),
     ):
         with pytest.raises(error):
-            await pin(mesh.services, shard, [holder], deadline=inf)
+            await pin(mesh.services, mesh.services.shards, shard, [holder], deadline=inf)
     assert mesh.world.map.pinned() == {}
-    assert await pin(mesh.services, "eu", ["n1", "far", "pg:far"], deadline=inf) == ("n1", "pg:far")
+    assert await pin(mesh.services, mesh.services.shards, "eu", ["n1", "far", "pg:far"], deadline=inf) == (
+        "n1",
+        "pg:far",
+    )
     assert mesh.world.map.pinned() == {EU: ("n1", "pg:far")}
-    assert await pin(mesh.services, "eu", [], deadline=inf) == () and mesh.world.map.pinned() == {}
+    assert (
+        await pin(mesh.services, mesh.services.shards, "eu", [], deadline=inf) == () and mesh.world.map.pinned() == {}
+    )
 
 
 async def test_only_a_shard_without_a_copy_is_forgotten_and_its_only_holder_is_not_removed(mesh: Mesh) -> None:
     world = mesh.world
     assert await mesh.check_removal(mesh.member("n1")) == {"n2", "n3"}
-    await pin(mesh.services, "eu", ["n1"], deadline=inf)
+    await pin(mesh.services, mesh.services.shards, "eu", ["n1"], deadline=inf)
     world.settle()
     with pytest.raises(RefusedError, match="too few copies") as refused:
         await mesh.check_removal(mesh.member("n1"))
     assert refused.value.stable_code == "member.shards" and "pin shard eu" in refused.value.hint
     with pytest.raises(RefusedError, match="cannot forget shard eu"):
-        await forget(mesh.services, ["eu"], deadline=inf)
+        await forget(mesh.services, mesh.services.shards, ["eu"], deadline=inf)
     with pytest.raises(MissingError):
-        await forget(mesh.services, ["1024"], deadline=inf)
+        await forget(mesh.services, mesh.services.shards, ["1024"], deadline=inf)
     del world.holders["n1"], world.rows[EU]
     with pytest.raises(RefusedError, match="cannot forget shard 1"):
-        await forget(mesh.services, ["eu", "1"], deadline=inf)
+        await forget(mesh.services, mesh.services.shards, ["eu", "1"], deadline=inf)
     assert world.map.place(EU).floor
-    assert await forget(mesh.services, None, deadline=inf) == (EU,)
+    assert await forget(mesh.services, mesh.services.shards, None, deadline=inf) == (EU,)
     assert not world.map.place(EU).floor

@@ -17,6 +17,7 @@ import trio.testing
 
 from daemon.base.changes import Pulse
 from daemon.base.clock import wall_ms
+from daemon.base.tasks import BackgroundTasks
 from daemon.config.home import Home
 from daemon.local.events import EventLog
 from daemon.monitoring.export import accounts, process
@@ -47,11 +48,12 @@ async def exporting(
         home=Home(folder),
         pulse=Pulse(),
         events=EventLog(wall_ms),
-        exports=SimpleNamespace(),
+        tasks=BackgroundTasks(lambda kind, text: pytest.fail(text)),
     )
     with trio.fail_after(120):
         async with trio.open_nursery() as nursery:
-            yield Exporter(services, nursery), services.events
+            await nursery.start(services.tasks.run)
+            yield Exporter(services, SimpleNamespace(), None), services.events
             nursery.cancel_scope.cancel()
 
 

@@ -57,7 +57,7 @@ class NodeDouble(Client):
         self.sent: list[dict[str, Any]] = []
         self.key = UnlockedKey(lambda: self.state.vault.header, lambda kind, text: None, lambda: None)
         ledger = SimpleNamespace(state=self.state, read_barrier=self._barrier, propose=self._propose)
-        self._services = SimpleNamespace(ledger=ledger, vault_key=self.key, keeper=Keeper(), identity=node(1))
+        self._services = SimpleNamespace(ledger=ledger, vault_key=self.key, keeper=Keeper(None, None), identity=node(1))
 
     def remove(self, number: int) -> None:
         assert isinstance(self.script.say(RemoveMember(node(number).node_id, "")), Done)

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from consensus.ledger.records import Assignment
-from daemon.api.services import Services
+from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import observed
 from daemon.documents.apps import Health, Replica
 from daemon.edge.sleep.documents import fell_asleep_unhealthy
+from daemon.edge.sleep.service import SleepService
 from gossip.record import ReplicaReport
+from scheduler.agent.runner import Runner
 
 
-def report_of(services: Services, assignment: Assignment) -> tuple[ReplicaReport | None, float | None]:
+def report_of(core: NodeCore, runner: Runner, assignment: Assignment) -> tuple[ReplicaReport | None, float | None]:
     """What the node that runs this replica says of it, and how old that is."""
-    seen = observed(services, assignment.node)
+    seen = observed(core, assignment.node)
     reports = (
-        services.runner.reports()
-        if assignment.node == services.identity.node_id
-        else (seen.record.replicas if seen.record else ())
+        runner.reports() if assignment.node == core.identity.node_id else (seen.record.replicas if seen.record else ())
     )
     for report in reports:
         if (report.replica_id, report.assignment_index) == (assignment.replica_id, assignment.index):
@@ -24,16 +24,16 @@ def report_of(services: Services, assignment: Assignment) -> tuple[ReplicaReport
     return None, seen.age_s
 
 
-def replica_document(services: Services, assignment: Assignment) -> Replica:
-    report, age_s = report_of(services, assignment)
-    member = services.ledger.state.members[assignment.node]
-    seen = observed(services, assignment.node)
+def replica_document(core: NodeCore, runner: Runner, sleep: SleepService, assignment: Assignment) -> Replica:
+    report, age_s = report_of(core, runner, assignment)
+    member = core.ledger.state.members[assignment.node]
+    seen = observed(core, assignment.node)
     health: Health = report.health.value if report else "assigned"
     if seen.state in ("down", "left"):
         health = "unreachable"
-    is_resting = report is None and services.sleep.is_resting(assignment.node)
-    detail = report.detail if report else f"its node is {services.sleep.status(assignment.node)}" if is_resting else ""
-    if is_resting and fell_asleep_unhealthy(services.ledger.state, assignment):
+    is_resting = report is None and sleep.is_resting(assignment.node)
+    detail = report.detail if report else f"its node is {sleep.status(assignment.node)}" if is_resting else ""
+    if is_resting and fell_asleep_unhealthy(core.ledger.state, assignment):
         health, is_resting, detail = "unhealthy", False, "it was not healthy when its node fell asleep"
     return {
         "id": assignment.replica_id,

@@ -1,0 +1,53 @@
+"""The components of a trusted node that lie below every feature."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consensus.ledger.ledger import Ledger
+from daemon.base.changes import Pulse
+from daemon.base.tasks import BackgroundTasks
+from daemon.cluster.leaders_clock import LeadersClock
+from daemon.cluster.views import MemberViews
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.tls import ApiTls
+from daemon.documents.nodes import NodeState
+from daemon.documents.status import Addresses
+from daemon.local.events import EventLog
+from daemon.local.headroom import Headroom
+from daemon.local.refusals import Refusals
+from daemon.secrets.keys import KeyHolder
+from daemon.secrets.unlocked import UnlockedKey
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.security.identity import Identity
+
+
+@dataclass(frozen=True, slots=True)
+class NodeCore:
+    """A node's settings, identity, links, cluster state, event log and task supervisor.
+
+    It holds no feature. A feature that uses another one, or a store, takes that as a separate argument.
+    """
+
+    config: Config
+    home: Home
+    identity: Identity
+    addresses: Addresses
+    api_tls: ApiTls
+    peers: Peers
+    views: MemberViews
+    ledger: Ledger
+    leaders_clock: LeadersClock
+    keys: KeyHolder
+    vault_key: UnlockedKey
+    headroom: Headroom
+    events: EventLog
+    refusals: Refusals
+    pulse: Pulse
+    tasks: BackgroundTasks
+    is_ending: Callable[[], bool]
+    started_at: float  # on trio's clock
+    untrusted_state: Callable[[NodeId], NodeState]  # of an untrusted node that has sent no report

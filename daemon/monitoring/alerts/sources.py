@@ -1,0 +1,28 @@
+"""The components whose state can open an alert."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from daemon.cluster.own_record import OwnRecord
+from daemon.edge.sleep.service import SleepService
+from daemon.sql.shards.service import Shards
+from mesh.dataclass import dataclass
+from scheduler.agent.runner import Runner
+from scheduler.ingress.ingress import Ingress
+from storage.maintenance.audit import Census
+from storage.maintenance.backlog import Debts
+from storage.objects.service import Files
+
+
+@dataclass(frozen=True, slots=True)
+class AlertSources:
+    census: Census
+    debts: Debts
+    files: Files
+    ingress: Ingress
+    own_record: OwnRecord
+    runner: Runner
+    shards: Shards
+    sleep: SleepService
+    backup_problem: Callable[[], str]

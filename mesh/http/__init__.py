@@ -1,9 +1,7 @@
 """The HTTP/1.1 and WebSocket engine: one parser to secure, used by the API, the ingress, the relay and S3.
 
-Machines: `head` (request and response heads over llhttp, with stricter checks above it), `body` (length, chunked),
-`http1` (`RequestReader`, `ResponseReader`: bytes in, messages out) and `responses` (`ResponseWriter`).
-Shells: `server.HttpServer` (a task per connection), `asgi` and `websocket` (hosting an ASGI application)
-and `relay` (a request to an upstream and its response back, both re-serialised).
+`mesh.http.http1` parses messages and `mesh.http.responses` serialises them, both without I/O. `mesh.http.server` runs a
+task per connection, `mesh.http.asgi` hosts an ASGI application, and `mesh.http.relay` proxies to an upstream.
 
-This package must never know what is served: no route, no token, no replica.
+This package must not know about routes, tokens or replicas.
 """

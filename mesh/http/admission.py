@@ -1,14 +1,13 @@
-"""Who gets into a server, and who gives way when connections or descriptors run out.
+"""Admission control: which connections to accept, and which to evict when slots or file descriptors run out.
 
-Whoever only keeps the server waiting (for a handshake, a request, or a body that lags) keeps nobody else from being
-served: the oldest of them goes. To seem at work is cheap, though: a WebSocket, an answer that is not read. So next goes
-one of the address that has most, if that is more than the newcomer's. Else the newcomer is closed: the edge sheds.
+The oldest connection that keeps the server waiting (for a handshake, a request or a slow body) is evicted first. A
+client can cheaply look busy, with a WebSocket or an unread response, so the next victim comes from the address with the
+most connections, if it has more than the new client's address. Otherwise the new connection is closed.
 
-Each connection may hold some 100 KiB, and ten thousand more than a node has. So before requests are shed for want of
-memory, there is room for fewer connections.
+A connection may hold about 100 KiB, so ten thousand would exhaust a node's memory. Under memory pressure the server
+therefore keeps fewer connections before it starts to shed requests.
 
-Source: nginx, `ngx_drain_connections`. A client that keeps a connection for later has to expect its end anyway
-(RFC 9112 section 9.5).
+Source: nginx, `ngx_drain_connections`. Clients must expect an idle connection to close (RFC 9112 section 9.5).
 """
 
 from __future__ import annotations
@@ -25,24 +24,24 @@ from mesh.http.limits import HttpLimits
 from mesh.loop.descriptors import is_for_outsiders
 
 LOOKED_AT_MAX = 32
-"""Connections that are looked at for one that gives way."""
+"""Maximum number of connections examined to find one to evict."""
 
 SPARE = 32
-"""Room is made so many descriptors before the last one for outsiders: a request needs another to reach its app."""
+"""Eviction starts when this many descriptors are left for clients, because a request needs another to reach its app."""
 
 SCARCE_S = 5.0
-"""For so long after descriptors were scarce, each newcomer takes the place of another."""
+"""For this long after file descriptors ran low, each new connection evicts an existing one."""
 
 TIGHT_SHARE = 10
 TIGHT_LEAVING = 16
-"""While memory is tight each newcomer takes the place of so many others, until a tenth of all places are in use."""
+"""Connections evicted per new one under memory pressure, until only a tenth of the slots are in use."""
 
 FEW = 6
-"""Connections, as a browser opens them. Who has no more is no cause of tight memory, and does not give way for it."""
+"""Connections that a browser opens. An address with no more than this loses only idle ones to memory pressure."""
 
 
 class Visitor:
-    """One connection from the moment it was accepted; it is served within `scope`."""
+    """The admission record of one accepted connection. Cancelling `scope` evicts the connection."""
 
     __slots__ = ("address", "connection", "has_left", "scope")
 
@@ -54,11 +53,11 @@ class Visitor:
 
 
 class Admission:
-    """One server's connections. Every `enter` that lets in is followed by `leave`.
+    """Enforces one server's connection limits. Every successful `enter` must be followed by `leave`.
 
     Args:
-        refused: Added to, by the code of the limit, for each that is turned away or cut short.
-        is_tight: Whether the process is near its limit of memory.
+        refused: Counts rejected and evicted connections by the limit's error code.
+        is_tight: Returns whether the process is near its memory limit.
     """
 
     def __init__(self, limits: HttpLimits, refused: Counter[str], is_tight: Callable[[], bool] | None = None) -> None:
@@ -66,17 +65,17 @@ class Admission:
         self._limits = limits
         self._refused = refused
         self._by_address: Counter[str] = Counter()
-        self._staying_of: dict[str, dict[Visitor, None]] = {}  # by address, the oldest first; not of ""
-        self._greediest = ""  # of the addresses that have entered or were looked at; to ask all would take too long
+        self._staying_of: dict[str, dict[Visitor, None]] = {}  # by address, oldest first; omits the address ""
+        self._greediest = ""  # the busiest address among those admitted or examined; a full scan is too slow
         self._descriptors: _Descriptors | None = None
         self.staying: OrderedDict[Visitor, None] = OrderedDict()
-        """Those who were not asked to give way, the longest not looked at first."""
+        """The connections that have not been evicted, least recently examined first."""
         self.open = 0
         self.turned_away = 0
 
     @contextmanager
     def for_outsiders(self) -> Iterator[None]:
-        """Meanwhile it shares with the other such servers of this process the descriptors that are not kept."""
+        """Share the process's unreserved file descriptors with its other public servers while the block runs."""
         shared = self._descriptors = _DESCRIPTORS.get(None) or _Descriptors()
         _DESCRIPTORS.set(shared)
         shared.doors.append(self)
@@ -86,7 +85,7 @@ class Admission:
             shared.doors.remove(self)
 
     def enter(self, address: str, descriptor: int) -> Visitor | None:
-        """Let one more in, if there is room or somebody gives way; the address "" has no limit of its own."""
+        """Admit a connection, evicting another if needed, or return None. The address "" has no per-address limit."""
         limits, has = self._limits, self._by_address[address] if address else 0
         if has >= limits.connections_an_address_max:
             self.turn_away("limit.connections-an-address")
@@ -118,7 +117,7 @@ class Admission:
             del self._by_address[visitor.address]
 
     def turn_away(self, code: str) -> None:
-        """Count one that is closed without a word."""
+        """Count a connection that is closed without a response."""
         self.turned_away += 1
         self._refused[code] += 1
 
@@ -129,18 +128,18 @@ class Admission:
                 self.make_room("limit.memory", 0, spared=FEW)
 
     def make_room(self, code: str, newcomer_has: int, *, spared: int = 0) -> bool:
-        """Have one end, for the limit of this code; False when none of those that were looked at has to.
+        """Evict one connection because of the limit named by `code`. Return False if no candidate was found.
 
         Args:
-            newcomer_has: Connections of its address.
-            spared: An address with no more than so many loses none but idle ones.
+            newcomer_has: The number of connections that the new client's address already has.
+            spared: An address with at most this many connections loses only idle ones.
         """
         for _ in range(min(LOOKED_AT_MAX, len(self.staying))):
             visitor = next(iter(self.staying))
             connection = visitor.connection
             if connection is not None and connection.is_idle:
                 self._part_with(visitor)
-                connection.drain()  # it has asked for nothing, so nothing is refused
+                connection.drain()  # no request is pending, so this does not count as a refusal
                 return True
             is_spared = 0 < self._staying_count(visitor.address) <= spared
             if not is_spared and (connection is None or connection.keeps_waiting):
@@ -174,10 +173,10 @@ class Admission:
 
 
 class _Descriptors:
-    """Descriptors belong to the process: a crowd at one server gives way to a newcomer at another.
+    """The process-wide file descriptor budget: a new connection to one server may evict a connection to another.
 
-    A high number tells that they are scarce, but a low one, which somebody has just given back, does not tell that they
-    are plenty. So it is remembered for a while how many connections there was room for.
+    A high descriptor number shows a shortage. A low one proves nothing, because it may just have been freed. The number
+    of connections that fitted is therefore remembered for a while.
     """
 
     def __init__(self) -> None:
@@ -186,7 +185,7 @@ class _Descriptors:
         self._scarce_until = -inf
 
     def allow(self, descriptor: int, kept: int, newcomer_has: int) -> bool:
-        """Whether a newcomer may keep this one; makes room for the next."""
+        """Return whether a new connection may keep its descriptor. In a shortage, evict others to make room."""
         now = trio.current_time()
         is_high = not is_for_outsiders(descriptor + SPARE, kept)
         if not is_high and now >= self._scarce_until:

@@ -1,10 +1,10 @@
-"""Hosting an ASGI 3 application (Starlette, or any other) on this engine.
+"""Hosts an ASGI 3 application, such as Starlette, on the HTTP engine.
 
-What the application reads it reads from the client at its own pace, and what it sends waits for the client: nothing
-is queued in between. A small answer goes out as one write. Lifespan isn't spoken: the daemon wires its own life.
+Nothing is queued between the application and the client, so backpressure applies both ways. A small response is sent in
+one write. The lifespan protocol is not supported, because the daemon manages startup and shutdown itself.
 
-Source: the ASGI 3.0 specification, HTTP and WebSocket 2.4; `extensions["freecloud.peer"]` is ours: pid, uid and gid
-of a unix socket's other end.
+Source: the ASGI 3.0 specification, HTTP and WebSocket 2.4. Our own `extensions["freecloud.peer"]` holds the pid, uid
+and gid of a Unix socket's peer.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ async def serve_asgi(
     is_exempt: Callable[[str], bool] | None = None,
     task_status: trio.TaskStatus[HttpServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve an application until cancelled or drained; started with the server, for its `drain` and `statistics`."""
+    """Serve an application until cancelled or drained. `nursery.start` returns the `HttpServer`."""
     server = HttpServer(asgi_handler(application), limits, tls=tls, shed=shed, is_tight=is_tight, is_exempt=is_exempt)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)
@@ -51,7 +51,7 @@ async def serve_asgi(
 
 
 def asgi_handler(application: Application) -> Handler:
-    """A handler that answers each request by the application."""
+    """Return a handler that passes each request to the ASGI application."""
 
     async def handle(exchange: Exchange) -> None:
         scope = scope_of(exchange)
@@ -73,10 +73,10 @@ def asgi_handler(application: Application) -> Handler:
 
 
 def scope_of(exchange: Exchange) -> Scope:
-    """The connection scope of an HTTP request."""
+    """Build the ASGI connection scope of an HTTP request."""
     request, endpoints = exchange.request, exchange.endpoints
     peer = endpoints.peer
-    path = request.path.decode()  # the parser lets nothing but ASCII pass
+    path = request.path.decode()  # the parser accepts only ASCII
     extensions = {} if peer is None else {"freecloud.peer": {"pid": peer.pid, "uid": peer.uid, "gid": peer.gid}}
     return {
         "type": "http",
@@ -97,22 +97,22 @@ def scope_of(exchange: Exchange) -> Scope:
 
 
 def _is_large_view(body: object) -> bool:
-    """Such a one is sent as it lies: the kernel has all of it before its owner goes on."""
+    """Return whether `body` is a large memoryview, which is sent uncopied: its owner waits until the kernel has it."""
     return type(body) is memoryview and len(body) == body.nbytes > SEND_PIECE_BYTES and body.c_contiguous
 
 
 class _Cycle:
-    """One request's receive and send."""
+    """The ASGI `receive` and `send` callables for one request."""
 
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
         self._head: tuple[int, list[tuple[bytes, bytes]]] | None = None
         self._body_told = False
         self.told_gone = False
-        """The application knows that its client left: it owes no answer any more."""
+        """Whether the application was notified of the client's disconnect, and so need not respond."""
 
     async def receive(self) -> Message:
-        """`http.request` until the body has been told, then `http.disconnect` once the client left or is answered."""
+        """Return `http.request` events for the body, then `http.disconnect` after a disconnect or the response."""
         exchange = self._exchange
         if exchange.finished:
             return {"type": "http.disconnect"}
@@ -127,10 +127,10 @@ class _Cycle:
         return {"type": "http.request", "body": piece, "more_body": not self._body_told}
 
     async def send(self, message: Message) -> None:
-        """`http.response.start`, kept until its first piece; `http.response.body`.
+        """Send an ASGI response event. `http.response.start` is held back until the first `http.response.body`.
 
         Raises:
-            PeerGone: The client left; an OSError, as the specification asks.
+            PeerGone: The client disconnected. This is an OSError, as ASGI requires.
         """
         exchange = self._exchange
         kind = message["type"]

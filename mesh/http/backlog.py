@@ -1,10 +1,10 @@
-"""Who is not served for having waited too long in the kernel's queue of new connections.
+"""Load shedding for connections that waited too long in the kernel's accept queue.
 
-Once that queue is longer than clients' patience, each is served just as it leaves, comes again, and keeps the queue as
-long: nobody gets an answer, and it stays so after the cause has gone. A long wait alone does not show that: a burst, or
-a daemon's start, is waited out by all. That clients have left does, and those are closed unread, at a fiftieth of what
-serving costs. If more of them turn up for as long as one may wait, it was no crowd that left at one stroke: then so is
-whoever is no longer fresh, for two seconds after the last that left, or until the queue is empty.
+Once the queueing delay exceeds the clients' timeout, each client is served just as it gives up, and its retry keeps the
+queue full even after the overload has ended. A long wait alone does not indicate this state, because clients wait out a
+burst or a daemon's startup. Abandoned connections do, and they are closed unread, at a fiftieth of the cost of serving
+them. If abandoned connections keep appearing for the whole permitted wait, every overdue connection is shed, until two
+seconds after the last abandoned one or until the queue is empty.
 
 Source: Maurer, "Fail at Scale", ACM Queue 13(8), 2015, "Controlled Delay"; Bronson et al., HotOS 2021, §2.1.
 """
@@ -21,23 +21,25 @@ import trio
 from mesh.transports.tcp import TCP_INFO
 
 GIVEN_UP_MIN = 64
-"""Clients that have left; a few may just have had nothing more to say (RFC 9112 section 9.6)."""
+"""Abandoned connections needed to start shedding. A few may just be half-closed (RFC 9112 section 9.6)."""
 
 REMEMBERED_S = 2.0
 
 _INFO = struct.Struct("=B43xI80xQ")
-"""Of Linux's `tcp_info`: the state, milliseconds since this side last sent (never, so its age, which no client can
-change), how many bytes have come (a FIN is one)."""
+"""Three fields of Linux's `tcp_info`: the state, milliseconds since the last send, and bytes received (a FIN is one).
+
+Nothing has been sent yet, so the second is the connection's age, which a client cannot influence.
+"""
 
 _ESTABLISHED = 1
 
 
 class Backlog:
-    """Judges the connections of one listener as they are accepted.
+    """Decides which of a listener's connections to shed because they waited too long in the accept queue.
 
     Args:
-        wait_s_max: How long one may have waited while the server is behind.
-        count: Called for each that is shed.
+        wait_s_max: The longest permitted wait while the server is overloaded.
+        count: Called for each connection that is shed.
     """
 
     def __init__(self, wait_s_max: float, count: Callable[[], None] = lambda: None) -> None:
@@ -45,21 +47,21 @@ class Backlog:
         self._count = count
         self._given_up = 0
         self._until = -inf
-        self._first_at = self._last_at = 0.0  # when one that had left was shed
+        self._first_at = self._last_at = 0.0  # when the first and the latest abandoned connection were shed
 
     def sheds(self, sock: socket.socket) -> bool:
-        """Whether this one is to be closed unread."""
+        """Return whether to close this connection unread."""
         waited_s, has_left = wait_of(sock)
         if is_stale := self.is_stale(trio.current_time(), waited_s, has_left=has_left):
             self._count()
         return is_stale
 
     def caught_up(self) -> None:
-        """The queue is empty, so those who left it say nothing about the next who wait."""
+        """Reset overload detection, because the accept queue is empty."""
         self._until = -inf
 
     def is_stale(self, now: float, waited_s: float, *, has_left: bool) -> bool:
-        """The judgement itself, of one that has waited for so long."""
+        """Record a connection that waited `waited_s` in the accept queue, and return whether to shed it."""
         if waited_s <= self._wait_s_max:
             return False
         if now >= self._until:
@@ -73,8 +75,10 @@ class Backlog:
 
 
 def wait_of(sock: socket.socket) -> tuple[float, bool]:
-    """For how many seconds a connection has been waiting, and whether its client has asked and left; where the system
-    does not tell, it has just come."""
+    """Return a connection's seconds in the accept queue, and whether its client sent data and then closed.
+
+    Return (0.0, False) if the system does not report this.
+    """
     try:
         state, waited_ms, received = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _INFO.size))
     except (OSError, struct.error):

@@ -1,7 +1,7 @@
-"""Bodies, decoded: by length, in chunks, until the connection's end. Machines over one `Inbox` of received bytes.
+"""I/O-free decoders for HTTP bodies: fixed-length, chunked, and delimited by connection close.
 
-llhttp isn't asked here: it reads on into the next request, which would leave pipelining without a bound and an
-upgraded connection without its first bytes, and it shows neither the size of a chunk's extension nor a trailer's.
+llhttp is not used here. It reads on into the next request, which would leave pipelining unbounded and lose the first
+bytes of an upgraded connection. It also does not report the size of chunk extensions or trailers.
 
 Source: RFC 9112 §6–7.
 """
@@ -17,14 +17,14 @@ from mesh.http.limits import HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, Signal
 
 _CHUNK_LINE = re.compile(rb"([0-9A-Fa-f]{1,16})(;[\t\x20-\x7e\x80-\xff]*)?")
-"""No whitespace round the size: RFC 9112 allows none there, and parsers disagree over it."""
+"""A chunk's size line. Whitespace around the size is rejected: RFC 9112 forbids it, and parsers disagree about it."""
 
 CHUNK_SIZE_DIGITS_MAX = 16
 _TRAILER_BYTES = bytes([9, *range(0x20, 0x7F), *range(0x80, 0x100)])
 
 
 class Inbox:
-    """Bytes received and not yet understood. Its owner stops reading while it holds enough, which is its bound."""
+    """A buffer of received bytes that are not parsed yet. The caller bounds it by not reading while it holds enough."""
 
     __slots__ = ("bytes_held", "ended")
 
@@ -33,14 +33,14 @@ class Inbox:
         self.ended = False
 
     def feed(self, piece: bytes) -> None:
-        """Add what was received; b"" says that the peer will send no more."""
+        """Append received bytes; b"" means EOF."""
         if piece:
             self.bytes_held += piece
         else:
             self.ended = True
 
     def take(self, count: int) -> bytes:
-        """The first `count` bytes, or fewer if there are fewer."""
+        """Remove and return up to `count` bytes from the start of the buffer."""
         held = self.bytes_held
         if count >= len(held):
             self.bytes_held = bytearray()
@@ -51,10 +51,10 @@ class Inbox:
         return piece
 
     def line(self, bytes_max: int, too_long: Callable[[], HttpRefused]) -> bytes | None:
-        """The next line without its CRLF, or None if its end hasn't come.
+        """Remove and return the next line without its CRLF, or return None if it is incomplete.
 
         Raises:
-            HttpRefused: A bare LF in it; or `too_long`'s, beyond `bytes_max`.
+            HttpRefused: The line has a bare LF, or exceeds `bytes_max` (then `too_long` creates the error).
         """
         held = self.bytes_held
         end = held.find(b"\r\n", 0, bytes_max + 2)
@@ -70,7 +70,7 @@ class Inbox:
 
 
 class NoBody:
-    """A message without content."""
+    """The decoder for a message without a body."""
 
     __slots__ = ()
     remaining = 0
@@ -80,7 +80,7 @@ class NoBody:
 
 
 class LengthBody:
-    """`remaining` bytes, no more."""
+    """The decoder for a body with a Content-Length."""
 
     __slots__ = ("remaining",)
 
@@ -88,10 +88,10 @@ class LengthBody:
         self.remaining = length
 
     def next(self, inbox: Inbox) -> bytes | Signal:
-        """The next piece, END after the last.
+        """Return the next bytes of the body, NEED_DATA, or END after the last byte.
 
         Raises:
-            PeerGone: The peer closed before all of it came; what came must not be taken for the whole.
+            PeerGone: The peer closed early. The truncated body must not be treated as complete.
         """
         if not self.remaining:
             return Signal.END
@@ -111,7 +111,7 @@ class _At(Enum):
 
 
 class ChunkedBody:
-    """Chunks, their extensions and the trailer section; the last two are read and dropped."""
+    """The decoder for a chunked body. Chunk extensions and trailers are read and discarded."""
 
     __slots__ = (
         "_at",
@@ -123,7 +123,7 @@ class ChunkedBody:
         "_trailer_bytes",
         "_trailer_fields",
     )
-    remaining: None = None  # nobody knows
+    remaining: None = None  # the length is unknown
 
     def __init__(self, limits: HttpLimits, size_max: int) -> None:
         self._limits = limits
@@ -135,10 +135,10 @@ class ChunkedBody:
         self._trailer_bytes = self._trailer_fields = 0
 
     def next(self, inbox: Inbox) -> bytes | Signal:
-        """The next piece of content, END after the trailer section.
+        """Return the next bytes of the body, NEED_DATA, or END after the trailer section.
 
         Raises:
-            HttpRefused: The framing is broken or a limit was hit.
+            HttpRefused: The framing is invalid or a limit was exceeded.
             PeerGone: The peer closed before the end.
         """
         while True:
@@ -218,7 +218,7 @@ class ChunkedBody:
 
 
 class UntilCloseBody:
-    """A response's body that ends with its connection (RFC 9112 6.3, case 8)."""
+    """The decoder for a response body that ends when the connection closes (RFC 9112 6.3, case 8)."""
 
     __slots__ = ()
     remaining: None = None
@@ -235,7 +235,7 @@ NO_BODY = NoBody()
 
 
 def body_of(framing: Framing, length: int, limits: HttpLimits, size_max: int) -> Body:
-    """The decoder for a message framed like this; `size_max` bounds one that doesn't say its size beforehand."""
+    """Return the body decoder for this framing. `size_max` limits a chunked body."""
     match framing:
         case Framing.NONE:
             return NO_BODY

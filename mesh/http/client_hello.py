@@ -11,7 +11,7 @@ from __future__ import annotations
 from mesh.dataclass import dataclass
 
 HELLO_BYTES_MAX = 32 * 1024
-"""Browsers send about 2 KiB."""
+"""The largest TLS ClientHello that is parsed. Browsers send about 2 KiB."""
 
 HANDSHAKE_RECORD = 22
 RECORD_HEADER_BYTES = 5
@@ -24,7 +24,7 @@ ED25519 = b"\x08\x07"
 
 @dataclass(frozen=True, slots=True)
 class ClientHello:
-    """The client's offer. All fields are false for a message that is malformed or too large."""
+    """The ClientHello features that decide the certificate. All are false for a malformed or oversized message."""
 
     has_server_name: bool = False
     has_alpn: bool = False

@@ -1,7 +1,7 @@
-"""One client's connection, served by one task: read a request, hand it on, see its answer off, and again.
+"""The request loop of one client connection: read a request, run the handler, finish the response, and repeat.
 
-A handler sees only its `Exchange`. The machines decide what is legal; here are the waits, each with its deadline.
-Between two requests the task rests, and a `Shortcut` may answer from a callback what takes no wait.
+A handler sees only its `Exchange`. The parsers decide what is valid; this module does the I/O and enforces timeouts.
+Between requests the connection's task is parked, and a fast path (`Shortcut`) may respond from a callback.
 """
 
 from __future__ import annotations
@@ -28,42 +28,44 @@ from mesh.rpc.failures import leaves_of
 logger = logging.getLogger(__name__)
 
 SHORTCUT_S = 1.0
-"""A request that a shortcut has taken goes to the connection's task after this: only there it is noticed that a client
-has given up."""
+"""A fast-path request moves to the connection's task after this long, because only the task detects a disconnect."""
 
 REQUEST_BYTES = 1024
-"""What a request is taken to have, to tell from unread bytes how far ahead a client is."""
+"""The assumed size of a request, used to estimate a client's pipelining depth from its unread bytes."""
 
 Shortcut = Callable[["HttpConnection", RequestHead], Underway | None]
-"""Takes a request without a body, to `HttpConnection.answer` it from a callback, or to leave it to the handler."""
+"""A fast-path callback that accepts a bodyless request, or returns None to leave it to the handler.
+
+It responds later through `HttpConnection.answer`.
+"""
 
 
 LEFT = (PeerGone, trio.BrokenResourceError, trio.ClosedResourceError, ConnectionError)
-"""What a client's leaving looks like, and a failed disk does not."""
+"""Exceptions that mean the client disconnected. Other OSErrors, such as a disk failure, are excluded."""
 
 
 @dataclass(slots=True)
 class Counts:
-    """What a server has seen, summed over its connections."""
+    """A server's request and error counters, summed over its connections."""
 
     requests: int = 0
-    refused: Counter[str] = field(default_factory=Counter)  # by the error's code, which names the limit that was hit
-    reached: Counter[str] = field(default_factory=Counter)  # limits that refuse no request, by their settings
+    refused: Counter[str] = field(default_factory=Counter)  # by error code, which names the limit that was hit
+    reached: Counter[str] = field(default_factory=Counter)  # hits of limits that reject no request, by setting name
     timed_out: int = 0
-    gone: int = 0  # the client left in the middle
-    failed: int = 0  # the handler raised, or its answer was no HTTP
+    gone: int = 0  # the client disconnected during a request or response
+    failed: int = 0  # the handler raised, or its response was invalid HTTP
 
 
 class HttpConnection:
-    """Serves one stream until either side has enough.
+    """Serves HTTP requests on one stream until either side closes it.
 
     Args:
-        stream: Closed at the end, whatever happens.
-        handler: Called once a request, one at a time.
-        counts: The server's, added to.
-        lane: The server's, for those who cost others their time.
-        overdue: The server's too, for those whose head is; they come in thousands, and would fill the other one.
-        address: Whom this counts for; "" for nobody.
+        stream: Always closed at the end.
+        handler: Called once per request, one request at a time.
+        counts: The server's counters, which this connection updates.
+        lane: The server's penalty queue, which throttles expensive clients.
+        overdue: A second penalty queue for header timeouts, which come in thousands and would fill the first.
+        address: The client address that penalties apply to; "" for none.
         detach: See `Carrier.detach`.
     """
 
@@ -91,20 +93,20 @@ class HttpConnection:
         self._lane = lane
         self._overdue = overdue
         self._address = address
-        self._ahead = 0  # requests in a row that had come before the last answer left
+        self._ahead = 0  # pipelining depth: consecutive requests that arrived before the previous response
         self._is_in_lane = False
         self._reader = RequestReader(limits)
         self._clock = clock.reader()
         self._idle: trio.CancelScope | None = None
         self._resting: ReactorStream | None = None
         self._shortcut = shortcut
-        self._request: RequestHead | None = None  # read while the task rested
+        self._request: RequestHead | None = None  # read while the task was parked
         self._underway: Underway | None = None
-        self._exchange: Exchange | None = None  # the one that is handled now
+        self._exchange: Exchange | None = None  # the request being handled
         self.draining = False
         self._lingers = False
         self.now = 0.0
-        """The time, within a shortcut."""
+        """The current time, cached for use inside a fast-path callback."""
 
     @property
     def exchange(self) -> Exchange | None:
@@ -112,14 +114,14 @@ class HttpConnection:
 
     @property
     def is_idle(self) -> bool:
-        """Is there nothing to do but to wait for a request of which nothing has come yet?"""
+        """Whether the connection is only waiting for the first byte of a request."""
         resting = self._resting
         rests = resting is not None and self._underway is None and not resting.unsent
         return (rests or self._idle is not None) and not self.draining
 
     @property
     def keeps_waiting(self) -> bool:
-        """Is nothing owed to the client, who has yet to finish a head, lags with a body, or is in the slow lane?"""
+        """Whether the client is the cause of the wait: incomplete headers, a slow body, or the penalty queue."""
         if self._is_in_lane:
             return True
         if self._exchange is not None:
@@ -128,10 +130,10 @@ class HttpConnection:
         return self._request is None and self._underway is None and not is_sending
 
     async def take_turn(self, lane: SlowLane | None = None) -> None:
-        """Wait in the slow lane, or in this one; meanwhile this connection gives way to a newcomer.
+        """Wait in the penalty queue, or in `lane` if given. The connection can be evicted while it waits.
 
         Raises:
-            OSError: The client is gone, and not just done with asking: what it has sent ahead is not worked off.
+            OSError: The client has disconnected, not just half-closed, so its pipelined requests are dropped.
         """
         self._is_in_lane = True
         try:
@@ -142,7 +144,7 @@ class HttpConnection:
             self._stream.send_now((b"",))
 
     async def pause(self) -> None:
-        """See `SlowLane.pause`."""
+        """Sleep briefly if the client's address is penalised, so that other connections run."""
         if self._lane.held and not self.draining and await self._lane.pause(self._address):
             self.reached["slow_lane_pause"] += 1
 
@@ -150,7 +152,7 @@ class HttpConnection:
         self._detach()
 
     def drain(self) -> None:
-        """Answer what has begun, take no further request: an idle connection ends at once."""
+        """Finish the current request and accept no more. An idle connection closes immediately."""
         self.draining = True
         self._lingers = self.endpoints.via is Via.GATEWAY and self._exchange is not None
         if self._idle is not None:
@@ -165,14 +167,14 @@ class HttpConnection:
             await see_off(self._stream, self.limits)
             if self._lingers:  # the response may still be queued in a link that is about to close
                 await linger(self._stream, self.limits, self.pause)
-            await self.pause()  # the kernel has up to megabytes to throw away
+            await self.pause()  # closing is costly: the kernel may have megabytes to discard
         except (PeerGone, *BROKEN) as error:
             self._counts.gone += 1
             if isinstance(error, StoppedReading):
                 self._counts.refused[error.code] += 1
                 self._lane.send(self._address)
         finally:
-            self._exchange = self._reader.failure = None  # both lead back here, and would keep the buffers for long
+            self._exchange = self._reader.failure = None  # break reference cycles that would keep the buffers alive
             if self._underway is not None:
                 self._underway.abandon()
             with trio.CancelScope(shield=True, deadline=trio.current_time() + self.limits.linger_s):
@@ -212,7 +214,7 @@ class HttpConnection:
             first, self._exchange, self._address = False, None, own_address
 
     def _judge(self, exchange: Exchange) -> None:
-        """Whether the next request from there has to wait. What an app says is its own affair."""
+        """Raise or lower the client's penalty according to the response status. A proxied app's errors add none."""
         own = exchange.refused or self.limits.speaks_for_itself
         if own and exchange.status in UNWELCOME:
             self._lane.send(self._address, COSTLY_TURNS if exchange.status in (408, 413) else REFUSED_TURNS)
@@ -220,11 +222,11 @@ class HttpConnection:
             self._lane.redeem(self._address)
 
     def _has_more(self) -> bool:
-        """Whether the client has asked further before it had its answer."""
+        """Return whether the client has pipelined more data without waiting for its response."""
         return self._reader.unread > 0 or (isinstance(self._stream, ReactorStream) and self._stream.readable)
 
     async def _handle(self, exchange: Exchange) -> None:
-        """Run the handler; whatever it leaves undone is answered here, the edge of all handlers."""
+        """Run the handler, and send an error response if it raises or does not respond."""
         try:
             await self._handler(exchange)
             if not exchange.started and not exchange.upgraded:
@@ -235,7 +237,7 @@ class HttpConnection:
         except (PeerGone, *BROKEN):
             raise
         except Exception as error:
-            # Two tasks of one handler may meet it at once; then it is a group.
+            # Two tasks of one handler may both see the disconnect, which raises an exception group.
             has_left = all(isinstance(leaf, LEFT) for leaf in leaves_of(error))
             if has_left and any(isinstance(leaf, StoppedReading) for leaf in leaves_of(error)):
                 raise StoppedReading from None
@@ -249,7 +251,7 @@ class HttpConnection:
                 exchange.underway.abandon()
 
     async def _next_request(self, first: bool) -> RequestHead | None:
-        """The next head, or None when the client has finished or waited too long between two requests."""
+        """Return the next request's head, or None if the client closed the connection or was idle too long."""
         limits, reader = self.limits, self._reader
         in_head = first or reader.unread > 0
         if not in_head and isinstance(self._stream, ReactorStream):
@@ -280,14 +282,17 @@ class HttpConnection:
                 if self.draining or not reader.unread:
                     self._note_silence(first)
                     return None
-                await self.take_turn(self._overdue)  # these, too, come in crowds
+                await self.take_turn(self._overdue)  # header timeouts also come in bursts
                 self._counts.timed_out += 1
                 why = f"the limit is {limits.head_time_s:g} s"
                 raise HttpRefused("timed out reading the request headers", status=408, why=why, code="limit.head-time")
 
     async def _speaks_at_last(self) -> bool:
-        """One that has said nothing at all is closed in its turn: ten thousand that came together would leave together,
-        and be back at once. Until then it costs no time, and gives way. Returns whether something came meanwhile."""
+        """Delay closing a connection that never sent a byte, and return whether data arrived during the delay.
+
+        Such closes are rate-limited, because ten thousand clients that are closed together would reconnect together.
+        While it waits, the connection uses no CPU and can be evicted.
+        """
         if self.draining or not isinstance(stream := self._stream, ReactorStream):
             return False
         if not stream.readable:
@@ -302,10 +307,10 @@ class HttpConnection:
             self.reached["http_head_s" if first else "http_keep_alive_s"] += 1
 
     async def _rest(self, stream: ReactorStream) -> tuple[bool, RequestHead | None]:
-        """Wait for the next request, as long as a shortcut answers what comes.
+        """Park the task until a request arrives that the fast path does not answer.
 
         Returns:
-            False when the time was up or the server drains; and the request, if one came whole.
+            A flag that is False on timeout or drain, and the request if it arrived complete.
         """
         self._resting = stream
         until = self._clock() + self.limits.keep_alive_s
@@ -325,11 +330,11 @@ class HttpConnection:
         return True, request
 
     def _look(self) -> None:
-        """Something has come while the task rests: the shortcut takes it, or the task is woken for it."""
+        """Handle data that arrives while the task is parked: pass the request to the fast path, or wake the task."""
         stream, shortcut = self._resting, self._shortcut
         assert stream is not None
         if self._underway is not None:
-            stream.rouse()  # the client has left, or asks further: the task goes on
+            stream.rouse()  # the client disconnected or pipelined a request, so the task takes over
             return
         try:
             piece = stream.receive_now(self.limits.read_bytes)
@@ -342,7 +347,7 @@ class HttpConnection:
                 self.now = stream.reactor.now
                 self._underway = shortcut(self, request)
         except OSError:
-            pass  # the task meets the same, and says so
+            pass  # the task will hit the same error and report it
         except Exception:
             logger.exception("fast-path request handling failed")
         if self._underway is None:
@@ -353,11 +358,11 @@ class HttpConnection:
 
     @property
     def rests(self) -> bool:
-        """Does the task sleep, so that what a shortcut has taken is still its own?"""
+        """Whether the connection's task is still parked, so that the fast path still owns the request it accepted."""
         return self._resting is not None and self._resting.resting
 
     def answer(self, status: int, fields: AnswerFields, body: bytes) -> None:
-        """Answer the GET that a shortcut has taken, whole. At most `limits.SOON_BYTES_MAX`, fields included."""
+        """Send the whole response to a fast-path GET. With headers, it must fit in `limits.SOON_BYTES_MAX`."""
         stream = self._resting
         assert stream is not None and self._underway is not None
         sent = stream.send_soon(whole_answer(status, fields, b"" if fields.dated else date(), body))
@@ -372,12 +377,12 @@ class HttpConnection:
             stream.prolong(stream.reactor.now + self.limits.keep_alive_s)
 
     def hand_over(self) -> None:
-        """Leave the request that a shortcut has taken to the handler; it finds it as `Exchange.underway`."""
+        """Pass a fast-path request back to the normal handler, which finds its state in `Exchange.underway`."""
         if self._resting is not None:
             self._resting.rouse()
 
     async def _fill_idle(self, deadline: float) -> bool:
-        """One read between requests; False when the time was up or the server drains."""
+        """Read once between requests. Return False on timeout or if the server is draining."""
         stream, read_bytes = self._stream, self.limits.read_bytes
         if isinstance(stream, ReactorStream):
             self._resting = stream if not self._reader.unread else None
@@ -402,7 +407,7 @@ class HttpConnection:
         return not scope.cancelled_caught
 
     async def _refuse(self, error: HttpRefused) -> None:
-        """Answer a request that couldn't be read, then close (attack 26: nothing after it is parsed)."""
+        """Reject an unparsable request and close. Nothing after it is parsed, which prevents request smuggling."""
         self._counts.refused[error.stable_code] += 1
         self._lane.send(self._address)
         status, headers, body = refusal(error)

@@ -1,4 +1,4 @@
-"""One request and its answer, as a handler sees them, and the waits that they need, each with its deadline."""
+"""The handler's interface to one HTTP request and its response, with a timeout on each read and write."""
 
 from __future__ import annotations
 
@@ -40,27 +40,29 @@ from mesh.http.streams import (
 CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 CREDIT_S = 10.0
-"""A body that is ahead of the slowest pace may pause for so long at most before it counts as lagging."""
+"""The longest pause that a request body can earn by exceeding the minimum transfer rate, before it counts as slow."""
 
 CRUMB_BYTES = 4096
 CRUMBS_A_TURN = 24
-"""A chunk costs the same whatever its size, and one read may bring ten thousand. So small ones are handed on together,
-and for every so many of them, a fifth of a millisecond, their sender takes a turn in the slow lane."""
+"""Small body chunks (0.2 ms of work) that a client may send before each wait in the penalty queue.
+
+A chunk costs the same at any size, and one read may hold ten thousand, so small ones are also merged for the handler.
+"""
 
 Handler = Callable[["Exchange"], Awaitable[None]]
 
 
 class Underway(Protocol):
-    """A request that a shortcut has taken (`connection.Shortcut`) and not answered yet."""
+    """A request that the fast path (`connection.Shortcut`) has accepted but not yet answered."""
 
     request: RequestHead
 
     def abandon(self) -> None:
-        """Nobody waits for the answer any more."""
+        """Cancel the request, because its response is no longer wanted."""
 
 
 class Carrier(Protocol):
-    """What an exchange needs to know of its connection."""
+    """The interface of a client connection that an `Exchange` uses."""
 
     endpoints: Endpoints
     limits: HttpLimits
@@ -68,31 +70,31 @@ class Carrier(Protocol):
     reached: Counter[str]
 
     async def take_turn(self) -> None:
-        """Wait in the slow lane."""
+        """Wait in the server's penalty queue, which throttles expensive clients."""
 
     async def pause(self) -> None:
-        """Leave a moment to others, if the client is held in the slow lane."""
+        """Sleep briefly if the client's address is penalised, so that other connections run."""
 
     def detach(self) -> None:
         """Take an upgraded connection out of the server's limits: it is not counted, evicted or waited for."""
 
 
 class Exchange:
-    """One request and its answer, as a handler sees them.
+    """The handler's interface to one HTTP request and its response.
 
-    `receive` gives the body piece by piece and asks for more only then, so that a client is held back to the
-    handler's pace; `send` returns when the kernel took the bytes, so that the handler is held back to the client's.
+    Backpressure applies both ways: `receive` reads from the client only when called, and `send` returns only when the
+    kernel has accepted the bytes.
     """
 
-    _asked_at: float | None = None  # since when a piece of the body is waited for
-    _crumbs = 0  # since the last turn
+    _asked_at: float | None = None  # when the pending read of the body began
+    _crumbs = 0  # small chunks since the last wait in the penalty queue
     _pause_at = PAUSE_EVERY_BYTES
-    _credit_s = 0.0  # by so much it was ahead of the slowest pace then
+    _credit_s = 0.0  # how far the body was ahead of the minimum rate at `_asked_at`
 
     def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
         self.request = request
         self.underway: Underway | None = None
-        """What a shortcut has begun for it, to be gone on with. Who does so takes it away; else it is abandoned."""
+        """Work that the fast path began for this request. It is cancelled unless the handler takes and clears it."""
         self.endpoints = connection.endpoints
         self.upgraded = False
         self.connection = connection
@@ -104,60 +106,60 @@ class Exchange:
         self._waited_s = 0.0
         self._received = 0
         self.finished = False
-        """Has all of the answer been sent?"""
+        """Whether the whole response has been sent."""
         self.status = 0
-        """Of the answer, once it has begun."""
+        """The response's status code, or 0 before the response starts."""
         self.refused = False
-        """Whether it was refused here, at the edge."""
+        """Whether this server rejected the request itself, with `HttpRefused`."""
         self.sent_on = False
-        """Whether the client went on for long with a body that nobody wanted any more, or broke a WebSocket's rules."""
+        """Whether the client kept sending a large body after the response, or violated the WebSocket protocol."""
 
     async def take_turn(self) -> None:
-        """Wait in the slow lane: the client has caused much work with few bytes. Raises PeerGone."""
+        """Wait in the penalty queue, because the client caused much work with few bytes. Raises PeerGone."""
         try:
             await self.connection.take_turn()
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client disconnected")) from error
 
     async def pause(self) -> None:
-        """See `Carrier.pause`."""
+        """Sleep briefly if the client's address is penalised, so that other connections run."""
         await self.connection.pause()
 
     def note_reached(self, limit: str) -> None:
-        """Count that the limit of this name has made somebody wait, or has ended what was silent."""
+        """Count that the named limit delayed a client or closed an idle connection."""
         self.connection.reached[limit] += 1
 
     @property
     def started(self) -> bool:
-        """Has any of the answer been sent?"""
+        """Whether any of the response has been sent."""
         return self._writer.started
 
     @property
     def client_gone(self) -> bool:
-        """Did the client leave before its request was whole?"""
+        """Whether the client disconnected before its request was complete."""
         return isinstance(self._reader.failure, PeerGone)
 
     @property
     def body_complete(self) -> bool:
-        """Has the request's body been read to its end?"""
+        """Whether the request body has been read to its end."""
         return self._reader.complete
 
     @property
     def lag_s(self) -> float:
-        """By how much a body that is waited for now is behind the slowest pace, with no time of grace; else 0."""
+        """Seconds that the body is behind the minimum transfer rate, with no grace period; 0 if no read is pending."""
         if self._asked_at is None:
             return 0.0
         return max(0.0, trio.current_time() - self._asked_at - self._credit_s)
 
     def receive_arrived(self, bytes_max: int) -> bytes:
-        """What came of the body together with the head; b"" if it may be more than that. Raises as `receive`."""
+        """Return the body bytes that came with the headers; b"" if they may exceed `bytes_max`. Raises as `receive`."""
         pieces = []
         while self._reader.unread <= bytes_max and (piece := self._next_crumb()):
             pieces.append(piece)
         return b"".join(pieces)
 
     def _next_crumb(self) -> bytes:
-        """The next piece that is at hand, unless a turn is due."""
+        """Return the next buffered body chunk; b"" if there is none or the client must wait in the penalty queue."""
         if self._crumbs >= CRUMBS_A_TURN or not isinstance(piece := self._reader.next_body(), bytes):
             return b""
         self._crumbs += len(piece) < CRUMB_BYTES
@@ -165,9 +167,12 @@ class Exchange:
         return piece
 
     def _with_further_crumbs(self, first: bytes) -> bytes:
-        """The first is not counted: alone it is what a slow sender's read brings, which costs no more than others."""
+        """Join `first` with the small body chunks that are buffered after it.
+
+        `first` earns no penalty, because one small chunk per read is normal for a slow sender.
+        """
         pieces = [first]
-        with suppress(HttpRefused, PeerGone):  # the reader says it again when these have been taken
+        with suppress(HttpRefused, PeerGone):  # the reader raises it again after these chunks are consumed
             while len(pieces[-1]) < CRUMB_BYTES and (piece := self._next_crumb()):
                 pieces.append(piece)
         return b"".join(pieces)
@@ -177,11 +182,11 @@ class Exchange:
         self._credit_s = min(CREDIT_S, self._credit_s + len(piece) / self.limits.body_bytes_a_second_min)
 
     async def receive(self) -> bytes:
-        """The next piece of the request's body, b"" after the last.
+        """Return the next bytes of the request body, or b"" at its end.
 
         Raises:
-            HttpRefused: The body is broken, too large or too slow; let it pass, it is answered at the edge.
-            PeerGone: The client left.
+            HttpRefused: The body is invalid, too large or too slow. Let it propagate: the connection responds.
+            PeerGone: The client disconnected.
         """
         if self._crumbs >= CRUMBS_A_TURN:
             await self.take_turn()
@@ -205,17 +210,17 @@ class Exchange:
                 return piece
 
     async def wait_disconnect(self) -> None:
-        """Return when the client has closed its side; meanwhile what it sends further is kept, up to one read."""
+        """Wait until the client closes its side. Up to one read of pipelined data is buffered meanwhile."""
         while not self._reader.ended:
             if self._reader.unread >= self.limits.read_bytes:
-                await trio.sleep_forever()  # a client that pipelines this much is alive; its next request tells
+                await trio.sleep_forever()  # treat a client that pipelines this much as alive until its next request
             try:
                 self._reader.receive(await self._stream.receive_some(self.limits.read_bytes))
             except BROKEN:
                 return
 
     async def respond(self, status: int, headers: AnswerHeaders, body: bytes = b"") -> None:
-        """The whole answer in one write."""
+        """Send a complete response, in one write if it is small."""
         self._prepare_answer()
         self.status = status
         if len(body) > SEND_PIECE_BYTES:
@@ -229,31 +234,31 @@ class Exchange:
         self.finished = True
 
     async def start(self, status: int, headers: AnswerHeaders, first: bytes = b"") -> None:
-        """The answer's head, and its first piece with it; its end is told by its Content-Length or by chunks."""
+        """Start a streamed response with its headers and first bytes. Without a Content-Length it is chunked."""
         self._prepare_answer()
         self.status = status
         head = self._writer.head(status, headers, date=date(), whole=None)
         await self._send(head, self._writer.data(first))
 
     async def send(self, piece: bytes) -> None:
-        """A further piece of the answer's body.
+        """Send more of the response body.
 
         Raises:
-            PeerGone: The client left, or takes nothing any more.
+            PeerGone: The client disconnected or stopped reading.
         """
         framed = self._writer.data(piece)
         if framed:
             await self._send(framed)
 
     async def finish(self, last: bytes = b"") -> None:
-        """The end of the answer."""
+        """Send the last bytes of the body and end the response."""
         framed = self._writer.data(last), self._writer.end()
         if any(framed):
             await self._send(*framed)
         self.finished = True
 
     async def upgrade(self, headers: Headers) -> ByteStream:
-        """Switch protocols (101): the connection is the handler's from here on, its first bytes included."""
+        """Send 101 Switching Protocols and return the raw stream, including any bytes already received."""
         assert self._reader.complete and not self.started, "an upgrade answers a request without a body"
         self.upgraded = True
         if isinstance(self._stream, ReactorStream):
@@ -262,7 +267,7 @@ class Exchange:
         return PrefixedStream(self._reader.take_rest(), self._stream)
 
     async def refuse(self, error: HttpRefused) -> None:
-        """Answer a request whose body was refused; once an answer has begun, only closing can say so."""
+        """Send an error response and disable keep-alive. If a response has started, only the close signals failure."""
         self._writer.keep_alive = False
         self.refused = True
         if not self.started:
@@ -270,7 +275,7 @@ class Exchange:
             await self._answer_and_close(status, headers, body)
 
     async def fail(self) -> None:
-        """Answer for a handler that failed: 500, or the connection's end where an answer has begun."""
+        """Send 500 for a failed handler. If a response has started, only disable keep-alive."""
         self._writer.keep_alive = False
         if not self.started and not self.upgraded:
             headers, body = problem(500, "internal server error", code="failed")
@@ -278,11 +283,11 @@ class Exchange:
 
     @property
     def settled(self) -> bool:
-        """Is all said, and read, so that the connection may go on at once? Else `settle` sees to it."""
+        """Whether the request and response are complete, so that the connection is reusable without `settle`."""
         return self.finished and self._writer.keep_alive and self._reader.complete
 
     async def settle(self) -> bool:
-        """After the answer: may the connection go on? Reads what little is left of the body, or lets it end."""
+        """Discard a small unread request body after the response, and return whether the connection is reusable."""
         if not self.finished or not self._writer.keep_alive or self._reader.failed:
             await self._end()
             return False
@@ -313,15 +318,17 @@ class Exchange:
             self.sent_on = await linger(self._stream, self.limits, self.pause)
 
     async def _fill(self) -> bytes:
-        """One read of the body, within the idle time and not slower than the slowest allowed. What is a piece of it and
-        nothing else is returned; anything else was given to the reader."""
+        """Read from the client once, enforcing the body's idle timeout and minimum transfer rate.
+
+        Return the data if all of it is body content. Otherwise feed it to the parser and return b"".
+        """
         limits, passed, left = self.limits, b"", self._reader.remaining or 0
-        # One byte more than there can be: who gets all that he asks for has to take it that there is more, and this
-        # client for one who has sent his next request already.
+        # Request one byte more than remains. A read that fills its buffer suggests more data, and the client would be
+        # mistaken for one that pipelines.
         bytes_max = max(limits.read_bytes, left + 1 if left <= limits.body_read_bytes else limits.body_read_bytes)
         asked_at = self._asked_at = trio.current_time()
         try:
-            # While it gathers in the kernel nobody here knows its pace: so for no longer than it cannot lag.
+            # The rate is unknown while data accumulates in the kernel, so wait only within the client's credit.
             piece, gather_s = None, min(self._credit_s / 2, limits.body_idle_s)
             if isinstance(self._stream, ReactorStream) and bytes_max > limits.read_bytes and gather_s > SWEEP_S:
                 piece = await receive_much(self._stream, bytes_max, asked_at + gather_s)
@@ -347,24 +354,24 @@ class Exchange:
         return passed
 
     def _prepare_answer(self) -> None:
-        """What has happened since the request came may forbid an answer, or a further request after it."""
+        """Before responding, raise if the request failed, and disable keep-alive if the connection is not reusable."""
         if self._reader.failed:
-            self._reader.next_body()  # raises: an answer to a request that broke off would be taken for success
+            self._reader.next_body()  # raises, because a response to a truncated request would look like success
         if self.connection.draining or (self._continue_due and not self._reader.complete):
-            # A client that waits for 100 Continue and gets a final answer may or may not send its body (attack 26).
+            # Without 100 Continue the client may or may not send its body, so reuse would allow request smuggling.
             self._writer.keep_alive = False
         elif not self._reader.complete and (self._reader.remaining or 0) > self.limits.drain_bytes_max:
-            self._writer.keep_alive = False  # `settle` will not wait for so much: the client is told now
+            self._writer.keep_alive = False  # `settle` will not discard this much, so announce the close now
 
     async def _send(self, *blocks: bytes) -> None:
         await send_bounded(self._stream, blocks, self.limits)
 
 
 async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: HttpLimits) -> None:
-    """Send all of these, but wait for no reader longer than the idle time.
+    """Send all blocks, waiting at most `limits.body_idle_s` at a time for the peer to read.
 
     Raises:
-        PeerGone: It takes nothing any more.
+        PeerGone: The peer stopped reading.
     """
     size = sum(map(len, blocks))
     if isinstance(stream, ReactorStream) and size > SEND_PIECE_BYTES:
@@ -378,10 +385,10 @@ async def send_bounded(stream: ByteStream, blocks: Sequence[bytes], limits: Http
 
 
 async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: float) -> bool:
-    """Send these as they lie: to put much together, or to cut it, is to copy it.
+    """Send large blocks with vectored writes, which avoids copying them.
 
     Returns:
-        False: Its reader took less than `SEND_PIECE_BYTES` in so many seconds; the connection is of no further use.
+        False if the peer read less than `SEND_PIECE_BYTES` in `idle_s`. The connection is then unusable.
     """
     deadline, taken = trio.current_time() + idle_s, 0
     if not await stream.send_before(b"", deadline):
@@ -402,18 +409,20 @@ async def send_large(stream: ReactorStream, blocks: Sequence[bytes], idle_s: flo
 
 
 async def see_off(stream: ByteStream, limits: HttpLimits) -> None:
-    """Before anything is closed: wait until the last answer is on its way, but for no reader longer than the idle time.
+    """Flush the last response before a close, waiting at most `limits.body_idle_s`.
 
     Raises:
-        PeerGone: It takes nothing any more.
+        PeerGone: The peer stopped reading.
     """
     if isinstance(stream, ReactorStream) and not await send_within(stream, b"", limits.body_idle_s):
         raise StoppedReading
 
 
 async def linger(stream: ByteStream, limits: HttpLimits, pause: Callable[[], Awaitable[None]]) -> bool:
-    """Say that nothing follows and read on for a moment: closing over unread bytes would reset the connection, and
-    the client would lose the answer that tells it why (RFC 9112 9.6). Returns whether it sent more than is read."""
+    """Half-close and discard input briefly. Return whether the client sent `linger_bytes_max` or more.
+
+    Closing with unread bytes would reset the connection, and the client would lose the response (RFC 9112 9.6).
+    """
     left = limits.linger_bytes_max
     try:
         with trio.move_on_after(limits.linger_s):
@@ -424,12 +433,12 @@ async def linger(stream: ByteStream, limits: HttpLimits, pause: Callable[[], Awa
                     break
                 left -= len(piece)
     except BROKEN:
-        pass  # it did not want to hear it
+        pass  # the client has already disconnected
     return left <= 0
 
 
 def date() -> bytes:
-    """The Date field of this second (RFC 9110 6.6.1); formatting it costs as much as a small answer."""
+    """Return the current Date header (RFC 9110 6.6.1), cached because formatting costs as much as a small response."""
     return _date_of(int(time.time()))
 
 

@@ -1,9 +1,9 @@
-"""What of a message passes a relay, and as what: pure, both directions.
+"""Header rewriting for the reverse proxy, in both directions. It does no I/O.
 
-A relay speaks for its client to the upstream, so whatever the client says about itself in a relay's words
-(X-Forwarded-*, Forwarded, X-Real-IP, our own X-Freecloud-*) is dropped and said anew (attack 28). Only a trusted
-proxy's X-Forwarded-* fields are kept. Hop-by-hop fields, and those that Connection names, end here (RFC 9110 7.6.1).
-Of upgrades only a valid WebSocket passes: h2c smuggles.
+To prevent spoofing, proxy headers that a client sends (X-Forwarded-*, Forwarded, X-Real-IP, X-Freecloud-*) are dropped,
+and the proxy writes its own. Only a trusted proxy's X-Forwarded-* headers are kept. Hop-by-hop headers, and those that
+Connection names, are dropped (RFC 9110 7.6.1). Only valid WebSocket upgrades pass, because h2c allows request
+smuggling.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mesh.http.responses import HOP_BY_HOP, encode_lines, fields_of
 from mesh.http.ws_handshake import asks_for_websocket, handshake_fault
 
 SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
-"""RFC 9110 9.2.1: asking twice is no more than asking once."""
+"""Read-only HTTP methods, which are safe to retry (RFC 9110 9.2.1)."""
 
 _PLAIN_PATH = re.compile(rb"(/[A-Za-z0-9._~%-]+)+")
 _TOLD_BY_RELAYS = (b"x-forwarded", b"x-freecloud-", b"x-original-", b"x-rewrite-")
@@ -28,19 +28,19 @@ _NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forward
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a request goes on its upstream."""
+    """The path prefix to strip and the headers to add when a request is proxied to an upstream."""
 
-    prefix: bytes = b""  # what is cut off the path, told to the upstream; b"" for nothing
+    prefix: bytes = b""  # stripped from the path and sent as X-Forwarded-Prefix
     extra: tuple[tuple[bytes, bytes], ...] = ()  # fields that the relay adds
 
 
 def passes_upgrade(request: RequestHead) -> bool:
-    """Is this an upgrade that may pass to the upstream?"""
+    """Return whether the request is a valid WebSocket upgrade, the only kind that is proxied."""
     return asks_for_websocket(request) and not handshake_fault(request)
 
 
 def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, body: tuple[Framing, int]) -> bytes:
-    """The request's head as the upstream gets it, written anew."""
+    """Serialise the request line and headers for the upstream."""
     fields = request.fields
     if fields.onward is None:
         fields.onward = encode_lines(_passed_on(fields.headers))
@@ -61,10 +61,9 @@ def upstream_head(request: RequestHead, endpoints: Endpoints, address: Address, 
 
 
 def _passed_on(headers: Headers) -> Headers:
-    """What of a client's fields the upstream gets.
+    """Return the client's headers that are forwarded to the upstream.
 
-    Many applications (CGI, WSGI) see `Transfer_Encoding` or `X_Forwarded_For` as the field with hyphens, so that each
-    is taken for it here, too.
+    CGI and WSGI treat `Transfer_Encoding` or `X_Forwarded_For` as the hyphenated header, so the filter does too.
     """
     dropped = _NOT_TAKEN_OVER | set(tokens_of(headers, b"connection"))
     return [
@@ -78,12 +77,12 @@ def _passed_on(headers: Headers) -> Headers:
 
 @lru_cache(maxsize=256)
 def _told(client: str, scheme: str, host: bytes, prefix: bytes, extra: tuple[tuple[bytes, bytes], ...]) -> bytes:
-    """The lines that the relay says itself."""
+    """Encode the headers that this proxy adds: Host, X-Forwarded-* and `extra`."""
     return encode_lines([*_own_fields(client, scheme, host, prefix).items(), *extra])
 
 
 def _told_for_proxy(request: RequestHead, client: str, scheme: str, address: Address) -> bytes:
-    """The same lines for a request from a trusted proxy, whose X-Forwarded-* fields take precedence."""
+    """Encode the headers added to a request from a trusted proxy, whose X-Forwarded-* values take precedence."""
     fields = _own_fields(client, scheme, request.host, b"") | forwarded_fields(request)
     if address.prefix:
         fields[b"x-forwarded-prefix"] = _proxy_prefix(fields) + address.prefix
@@ -100,13 +99,13 @@ def _own_fields(client: str, scheme: str, host: bytes, prefix: bytes) -> dict[by
 
 
 def _proxy_prefix(forwarded: dict[bytes, bytes]) -> bytes:
-    """The path under which a proxy serves this ingress; b"" if it names none, or no plain path."""
+    """Return the path prefix from X-Forwarded-Prefix, or b"" if it is missing or not a plain path."""
     prefix = forwarded.get(b"x-forwarded-prefix", b"").rstrip(b"/")
     return prefix if _PLAIN_PATH.fullmatch(prefix) else b""
 
 
 def downstream_fields(response: ResponseHead) -> AnswerFields:
-    """The response's fields as the client gets them; its framing is written anew by the `ResponseWriter`."""
+    """Return the upstream's response headers to send to the client. `ResponseWriter` adds the framing headers."""
     if response.onward is None:
         response.onward = fields_of(_passed_back(response))
     return response.onward
@@ -124,7 +123,7 @@ def prefixed_fields(response: ResponseHead, request: RequestHead, endpoints: End
 
 def _passed_back(response: ResponseHead) -> Headers:
     named = set(tokens_of(response.headers, b"connection"))
-    dropped = named - {b"content-length"}  # the length is ours to tell, whatever an upstream calls it
+    dropped = named - {b"content-length"}  # keep the length even if the upstream lists it in Connection
     return [
         (name, value)
         for name, value in response.headers
@@ -133,5 +132,5 @@ def _passed_back(response: ResponseHead) -> Headers:
 
 
 def upgrade_headers(response: ResponseHead) -> Headers:
-    """The fields of a 101 answer as the client gets them."""
+    """Return the headers of an upstream's 101 response to send to the client."""
     return [*_passed_back(response), (b"connection", b"Upgrade"), (b"upgrade", response.upgrade)]

@@ -1,10 +1,9 @@
-"""Heads of requests and responses: llhttp splits the lines, and what it lets pass is refused here.
+"""Strict parsing of HTTP request and response heads, with checks added on top of llhttp.
 
-Two parsers that disagree are how requests are smuggled (attacks 26 and 27), so this one is fed exactly one head,
-cut at its empty line, and refuses on doubt: bare CR or LF, control bytes, folded lines, whitespace round a name, no
-or two or senseless Hosts, lengths and codings that contradict each other. What is handed on is canonical.
-
-httptools 0.9 alone accepts no Host, two Hosts, any Host value, HTTP/2.0, heads and extensions of a megabyte.
+Request smuggling exploits parsers that disagree. This parser therefore gets exactly one head, cut at its empty line,
+and rejects anything doubtful: bare CR or LF, control bytes, folded lines, whitespace around a name, a missing,
+duplicate or invalid Host, and conflicting lengths and codings. Its output is canonical. httptools 0.9 alone accepts all
+such Hosts, HTTP/2.0, and heads and extensions of a megabyte.
 
 Source: RFC 9112 §2–6, RFC 9110 §5–7, RFC 3986 §3; the cases of `tests/conformance/test_http_ws.py`.
 """
@@ -37,25 +36,24 @@ _ALLOWED_IN_HEAD = bytes([9, 10, 13, *range(0x20, 0x7F), *range(0x80, 0x100)])
 _BAD_IN_PARTIAL_HEAD = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r[^\n]|(?<!\r)\n")
 
 _HOST = re.compile(rb"([A-Za-z0-9._\-]{1,255}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{0,5})?")
-"""A narrower reg-name than RFC 3986 has: sub-delims and percent-encoding are legal there and mean only mischief."""
+"""A valid Host value. Unlike RFC 3986, it excludes sub-delims and percent-encoding, which only attackers use there."""
 
 _ABSOLUTE = re.compile(rb"(?i:https?)://([^/?#]*)([^#]*)")
 _UNESCAPED = rb"[A-Za-z0-9\-._~!$&'()*+,;=:@/|\[\]^]*"
 _PATH = re.compile(rb"/%b(?:%%[0-9A-Fa-f]{2}%b)*" % (_UNESCAPED, _UNESCAPED))
 _QUERY = re.compile(rb"[!$-;=?-~]*")
-"""What browsers leave unescaped is let through: brackets, bar and caret, in a query braces, too; quotes, <, > and #
-are not."""
+"""A valid query string. It allows what browsers leave unescaped ([, ], |, ^ and braces), but not ", <, > or #."""
 
 _USUAL_LINE = re.compile(
     rb"(GET|HEAD|POST|PUT|DELETE) ((%b)(?:\?(%b))?) HTTP/1\.1\r\n" % (_PATH.pattern, _QUERY.pattern)
 )
-"""Nearly every request line: one match is all of its checks, and takes it apart."""
+"""The fast path for common request lines: a single match validates and splits the line."""
 
 _TELLING = frozenset((b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade"))
-"""Fields that say how the request is to be read; a browser sends a dozen others, which are looked at once."""
+"""Headers that affect how a request is parsed. They are extracted first, so that the others are scanned only once."""
 
 REMEMBERED_BYTES_MAX = 2 * 1024
-"""Of fields that are kept for the next request with the same; longer ones are a stranger's choice."""
+"""The largest header block whose parsed form is cached. The limit keeps clients from inflating the cache."""
 
 _DIGITS = re.compile(rb"[0-9]{1,4096}")
 LENGTH_MAX = 2**63 - 1
@@ -74,14 +72,14 @@ class _Lines:
 
 
 def check_partial_head(received: bytearray, checked: int, limits: HttpLimits) -> None:
-    """Refuse what cannot become a head any more, so that nobody waits for its end.
+    """Reject an incomplete HTTP head that is already invalid, without waiting for the rest.
 
     Args:
-        received: All of the head that came so far.
-        checked: How much of it an earlier call has seen: a head sent byte by byte isn't searched anew each time.
+        received: The bytes of the head received so far.
+        checked: How many of them an earlier call checked, so that a head sent byte by byte is not rescanned.
 
     Raises:
-        HttpRefused: Forbidden bytes, or a line or head over its limit.
+        HttpRefused: The head has forbidden bytes, or it or its first line is too long.
     """
     line_end = received.find(b"\r\n", 0, limits.request_line_bytes_max + 2)
     if line_end < 0 and len(received) > limits.request_line_bytes_max:
@@ -93,10 +91,10 @@ def check_partial_head(received: bytearray, checked: int, limits: HttpLimits) ->
 
 
 def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
-    """One request from its whole head, the empty line included.
+    """Parse a complete request head, including its final empty line.
 
     Raises:
-        HttpRefused: With the status to answer; the connection cannot be used any further.
+        HttpRefused: The head is invalid. Respond with the error's status and close the connection.
     """
     if len(head) > limits.request_line_bytes_max:
         _check_size(head, limits)
@@ -131,24 +129,21 @@ def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
 
 
 def _request_line(head: bytes) -> tuple[bytes, bytes, bool, bytes]:
-    """The method, the target as it was sent, whether it is HTTP/1.0, and the rest of the head."""
+    """Parse the request line. Return the method, the raw target, whether it is HTTP/1.0, and the rest of the head."""
     line = _REQUEST_LINE.match(head)
     if line is None:
         raise HttpRefused("the request line is malformed")
     method, target, major, minor = line.groups()
     if major != b"1" or minor not in (b"0", b"1"):
         raise HttpRefused("only HTTP/1.1 and HTTP/1.0 are supported", status=505)
-    if method in (b"CONNECT", b"TRACE"):  # no proxy; and a page shall not read back what its browser keeps from it
+    if method in (b"CONNECT", b"TRACE"):  # this is no forward proxy, and TRACE would expose cookies to scripts
         raise HttpRefused("the CONNECT and TRACE methods are not supported", status=501)
     return method, target, minor == b"0", head[line.end() :]
 
 
 @lru_cache(maxsize=256)
 def _read_fields(method: bytes, http_1_0: bool, block: bytes, fields_max: int) -> RequestFields:
-    """The field lines of one request, the empty line included.
-
-    A client repeats them from one request to the next, and another like it sends the same: the last ones are looked up.
-    """
+    """Parse a request's header block, including its final empty line. Cached, because clients repeat their headers."""
     _check_lines(block, fields_max)
     lines = _Lines()
     _feed(httptools.HttpRequestParser(lines), b"%b / HTTP/1.%d\r\n%b" % (method, not http_1_0, block))
@@ -172,10 +167,10 @@ def _read_fields(method: bytes, http_1_0: bool, block: bytes, fields_max: int) -
 
 
 def parse_response_head(head: bytes, method: str, limits: HttpLimits) -> ResponseHead:
-    """One response from its whole head; `method` is the request's, for a HEAD has no body (RFC 9112 6.3).
+    """Parse a complete response head. The request's `method` is needed because HEAD gets no body (RFC 9112 6.3).
 
     Raises:
-        HttpRefused: The upstream's fault; nothing of it may be passed on.
+        HttpRefused: The upstream's response is invalid, and none of it may be forwarded.
     """
     if len(head) > limits.request_line_bytes_max:
         _check_size(head, limits)
@@ -185,7 +180,7 @@ def parse_response_head(head: bytes, method: str, limits: HttpLimits) -> Respons
 
 @lru_cache(maxsize=256)
 def _read_response(head: bytes, method: str, fields_max: int) -> ResponseHead:
-    """One response's head; an upstream that is asked often answers often with the same."""
+    """Parse a response head. Cached, because a busy upstream often repeats the same one."""
     line = _STATUS_LINE.match(head)
     if line is None:
         raise HttpRefused("the status line is malformed")
@@ -211,19 +206,18 @@ def _short_name(name: bytes) -> bytes:
 
 
 def field_name(name: bytes) -> bytes:
-    """A field's name in lower case.
+    """Validate a header name and return it in lower case.
 
-    The common ones are looked up: matching each costs three times as much. Long ones are not kept, for they are a
-    stranger's choice.
+    Short names are cached, which is three times faster. Long ones are not, so that clients cannot inflate the cache.
 
     Raises:
-        HttpRefused: Not a token (RFC 9110 5.6.2).
+        HttpRefused: The name is not a token (RFC 9110 5.6.2).
     """
     return _short_name(name) if len(name) <= 40 else _short_name.__wrapped__(name)
 
 
 def valid_host(host: bytes) -> bool:
-    """Is this a host with an optional port that somebody could have meant?"""
+    """Return whether `host` is a plausible host name or IP address, with an optional port."""
     match = _HOST.fullmatch(host)
     if match is None:
         return False
@@ -245,7 +239,7 @@ def _check_size(head: bytes, limits: HttpLimits) -> None:
 
 
 def _check_lines(block: bytes, fields_max: int) -> None:
-    """The tests of lines that need no parsing; each is one pass in C over a few hundred bytes."""
+    """Reject bare CR or LF, control characters, folded lines and too many headers. Each check is one scan in C."""
     line_ends = block.count(b"\r\n")
     if block.count(b"\r") != line_ends or block.count(b"\n") != line_ends:
         raise HttpRefused("the headers contain a bare CR or LF")
@@ -262,7 +256,7 @@ def _feed(parser: httptools.HttpRequestParser, head: bytes) -> None:
     try:
         parser.feed_data(head)
     except httptools.HttpParserUpgrade:
-        return  # it stops where we cut anyway; whether anything is upgraded is the server's decision
+        return  # llhttp stopped at the end of the head; the server decides whether to upgrade
     except httptools.HttpParserInvalidMethodError as error:
         raise HttpRefused("unknown HTTP method", status=501) from error
     except httptools.HttpParserError as error:
@@ -270,7 +264,7 @@ def _feed(parser: httptools.HttpRequestParser, head: bytes) -> None:
 
 
 def _split_fields(block: bytes) -> list[tuple[bytes, bytes]]:
-    """The field lines of a response; llhttp's response parser gives no offset, so that here we split ourselves."""
+    """Split a response's header lines into names and values. llhttp's response parser is unused: it gives no offset."""
     fields: list[tuple[bytes, bytes]] = []
     for line in block.split(b"\r\n")[:-1]:
         name, colon, value = line.partition(b":")
@@ -296,7 +290,7 @@ def _only_host(headers: Headers, http_1_0: bool) -> bytes:
 
 
 def _target(method: bytes, target: bytes, host: bytes) -> tuple[bytes, bytes, bytes]:
-    """(host, path, query) of a request target (RFC 9112 3.2)."""
+    """Return the host, path and query of a request target (RFC 9112 3.2)."""
     if target == b"*":
         if method != b"OPTIONS":
             raise HttpRefused("the request target * is only valid with OPTIONS")
@@ -317,7 +311,7 @@ def _target(method: bytes, target: bytes, host: bytes) -> tuple[bytes, bytes, by
 
 
 def _request_framing(headers: Headers, http_1_0: bool) -> tuple[Framing, int]:
-    """How the body's end is found, or a refusal: nothing may be ambiguous here (RFC 9112 6.1, 6.3)."""
+    """Return the request body's framing and length, rejecting any ambiguity (RFC 9112 6.1, 6.3)."""
     lengths = [value for name, value in headers if name == b"content-length"]
     codings = [value for name, value in headers if name == b"transfer-encoding"]
     if codings:

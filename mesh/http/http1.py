@@ -1,12 +1,10 @@
-"""HTTP/1.1 as two reading machines: bytes in, heads and pieces of bodies out. No socket, no clock.
+"""I/O-free HTTP/1.1 pull parsers: `RequestReader` for servers and `ResponseReader` for clients.
 
-`RequestReader` is a server's side, `ResponseReader` a client's. Both are pulled: the shell asks for the next thing,
-is told NEED_DATA, reads, feeds, asks again. Nothing is parsed before it is asked for, so an unanswered request is
-never followed by the parsing of the next: that bounds pipelining, and leaves an upgraded connection its first bytes.
+The caller requests the next event, and on NEED_DATA feeds more bytes and tries again. Nothing is parsed before it is
+requested, which bounds pipelining and preserves the first bytes of an upgraded connection. To prevent request
+smuggling, errors are final: every later call raises the same error, and the connection must be closed.
 
-A refusal is final: after it every call raises the same again, and the connection has to be closed (attack 26).
-
-Source: RFC 9112; the pull shape is h11's `next_event`.
+Source: RFC 9112; the pull interface follows h11's `next_event`.
 """
 
 from __future__ import annotations
@@ -18,27 +16,27 @@ from mesh.http.messages import Framing, HttpRefused, PeerGone, RequestHead, Resp
 
 
 class _Reader:
-    """What both sides share: the inbox, the search for a head's end, the body."""
+    """The base of the request and response parsers: buffers input, finds the end of a head, and decodes the body."""
 
     def __init__(self, limits: HttpLimits) -> None:
         self._limits = limits
         self._inbox = Inbox()
         self._in_body = False
         self.complete = False
-        """Has the current message been read to its end? A server answers it before it asks for the next."""
+        """Whether the current message has been read to its end. A server responds before it parses the next one."""
         self.failed = False
-        """Has something been refused? `failure` tells what."""
+        """Whether parsing has failed. `failure` holds the error."""
         self._body: Body = NO_BODY
         self._checked = 0
-        self._passed_over = False  # the one empty line before a head
+        self._passed_over = False  # whether the one empty line allowed before a head was skipped
         self.failure: HttpRefused | PeerGone | None = None
 
     def receive(self, piece: bytes) -> None:
-        """Feed what the peer sent; b"" when it has closed its side."""
+        """Buffer bytes from the peer; b"" means EOF."""
         self._inbox.feed(piece)
 
     def receive_body(self, piece: bytes) -> bytes:
-        """As `receive`; but returns what is a piece of the body and nothing else, which saves copying it twice."""
+        """Return `piece` uncopied if all of it belongs to a fixed-length body. Otherwise buffer it and return b""."""
         body, count = self._body, len(piece)
         if type(body) is not LengthBody or not self._in_body or self._inbox.bytes_held:
             self._inbox.feed(piece)
@@ -53,25 +51,25 @@ class _Reader:
 
     @property
     def remaining(self) -> int | None:
-        """Bytes of the current body not read yet; None when only its end will tell."""
+        """The number of unread bytes in the current body, or None if its length is unknown."""
         return self._body.remaining
 
     @property
     def unread(self) -> int:
-        """Bytes received and not handed out."""
+        """The number of buffered bytes that have not been consumed."""
         return len(self._inbox.bytes_held)
 
     @property
     def ended(self) -> bool:
-        """Has the peer closed its side?"""
+        """Whether the peer has closed its side."""
         return self._inbox.ended
 
     def next_body(self) -> bytes | Signal:
-        """The next piece of the current body, END after the last, or NEED_DATA.
+        """Return the next bytes of the current body, NEED_DATA, or END after the last byte. Errors are final.
 
         Raises:
-            HttpRefused: The framing is broken or a limit was hit; final.
-            PeerGone: The peer closed before the end; final.
+            HttpRefused: The framing is invalid or a limit was exceeded.
+            PeerGone: The peer closed before the end.
         """
         if self.failure is not None:
             raise self.failure
@@ -87,17 +85,17 @@ class _Reader:
         return piece
 
     def fail(self, error: HttpRefused | PeerGone) -> HttpRefused | PeerGone:
-        """Make this the answer to every later call; the shell says so of a peer that is too slow."""
+        """Make every later parse raise `error`, and return it. The I/O layer also uses this for timeouts."""
         self.failure = error
         self._in_body, self.complete, self.failed = False, False, True
         return error
 
     def take_rest(self) -> bytes:
-        """Everything received beyond the current message: the first bytes of an upgraded connection."""
+        """Remove and return the bytes buffered after the current message: the start of an upgraded connection."""
         return self._inbox.take(len(self._inbox.bytes_held))
 
     def _cut_head(self) -> bytes | Signal:
-        """The next head with its empty line; one empty line before it is passed over (RFC 9112 2.2)."""
+        """Remove and return the next head from the buffer, skipping one leading empty line (RFC 9112 2.2)."""
         held = self._inbox.bytes_held
         if self._checked == 0 and not self._passed_over and held.startswith(b"\r\n"):
             self._passed_over = True
@@ -107,7 +105,7 @@ class _Reader:
             self._checked = 0
             self._passed_over = False
             return self._inbox.take(end + 4)
-        if held != b"\r":  # the first half of the empty line that is passed over
+        if held != b"\r":  # a lone CR may begin the empty line that is skipped
             check_partial_head(held, self._checked, self._limits)
             self._checked = len(held)
         if not self._inbox.ended:
@@ -118,14 +116,14 @@ class _Reader:
 
 
 class RequestReader(_Reader):
-    """A server's reading side of one connection."""
+    """Parses the requests that a server receives on one connection."""
 
     def next_request(self) -> RequestHead | Signal:
-        """The next request's head; NEED_DATA, or CLOSED when the client is done.
+        """Return the next request's head, NEED_DATA, or CLOSED if the client has closed. Errors are final.
 
         Raises:
-            HttpRefused: With the status to answer; final.
-            PeerGone: The client closed inside a head; final.
+            HttpRefused: The head is invalid. Respond with the error's status.
+            PeerGone: The client closed in the middle of a head.
         """
         if self.failure is not None:
             raise self.failure
@@ -144,7 +142,7 @@ class RequestReader(_Reader):
         return request
 
     def read_whole(self, piece: bytes) -> RequestHead | None:
-        """The request that is all of this piece, as most are that have no body; None leaves it to be received."""
+        """Parse `piece` if it is exactly one bodyless request. On None, the caller must pass it to `receive`."""
         inbox = self._inbox
         if not self.complete or inbox.bytes_held or inbox.ended or piece.find(b"\r\n\r\n") != len(piece) - 4:
             return None
@@ -156,14 +154,17 @@ class RequestReader(_Reader):
 
 
 class ResponseReader(_Reader):
-    """A client's reading side of one connection."""
+    """Parses the responses that a client receives on one connection."""
 
     def next_response(self, method: str) -> ResponseHead | Signal:
-        """The head of the response to a request of this method; informational ones (1xx) come first, each by a call.
+        """Return the next response head, NEED_DATA or CLOSED. Each 1xx response takes one call. Errors are final.
+
+        Args:
+            method: The request's method.
 
         Raises:
-            HttpRefused: The server's fault; final.
-            PeerGone: The server closed inside a head; final.
+            HttpRefused: The server's response is invalid.
+            PeerGone: The server closed in the middle of a head.
         """
         if self.failure is not None:
             raise self.failure
@@ -182,8 +183,10 @@ class ResponseReader(_Reader):
         return response
 
     def read_whole(self, piece: bytes) -> tuple[ResponseHead, bytes] | None:
-        """The answer to a GET that is all of this piece, if it has a Content-Length and another may follow; None leaves
-        the piece to be received."""
+        """Return the head and body if `piece` is exactly one keep-alive response to a GET, with a Content-Length.
+
+        Otherwise return None, and the caller must pass `piece` to `receive`.
+        """
         end, inbox = piece.find(b"\r\n\r\n") + 4, self._inbox
         if end < 4 or not self.complete or inbox.bytes_held or inbox.ended:
             return None

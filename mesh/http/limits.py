@@ -1,4 +1,4 @@
-"""What this engine accepts of a peer: sizes and times, each with its reason. One frozen value, validated once."""
+"""Size limits and timeouts of the HTTP engine."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ KIB = 1024
 MIB = 1024 * KIB
 
 SEND_PIECE_BYTES = 64 * KIB
-"""One send with one deadline: a client that takes less than this in `body_idle_s` (2 KiB/s) has stopped reading."""
+"""Bytes sent under one deadline. A client that reads less in `body_idle_s` (2 KiB/s) is treated as stalled."""
 
 SOON_BYTES_MAX = 64 * KIB
-"""Of one answer that is kept for a moment; a larger one is sent at its reader's pace."""
+"""The largest response that is buffered for a batched write. Larger ones are sent directly, with backpressure."""
 
 
 @dataclass(frozen=True, slots=True)
 class GatewayMode:
-    """Marks a gateway's server, whose limits by address count the visitor that a trusted proxy names."""
+    """Settings of a public gateway's server, whose per-address limits apply to the client that a proxy reports."""
 
     is_https: bool = False  # TLS ends in front of the server, so plain connections carry HTTPS requests
     private_peers_are_edge: bool = False
@@ -27,46 +27,48 @@ class GatewayMode:
 
 @dataclass(frozen=True, slots=True)
 class HttpLimits:
-    """Source: the limits page. Every refusal names the limit that was hit."""
+    """The size limits and timeouts of one HTTP server. Every rejection names the limit that was hit."""
 
     request_line_bytes_max: int = 8 * KIB  # RFC 9112 3 recommends at least 8,000
     head_bytes_max: int = 32 * KIB  # nginx 32 KiB, Node 16 KiB
     fields_max: int = 100  # gunicorn 100
     chunk_extension_bytes_max: int = 256
-    chunk_extensions_total_bytes_max: int = 16 * KIB  # or a body of tiny chunks costs more wire than content
+    chunk_extensions_total_bytes_max: int = 16 * KIB  # otherwise tiny chunks could carry more overhead than content
     trailer_bytes_max: int = 8 * KIB
-    body_bytes_max: int = 256 * MIB  # an archive; an application may ask for less
+    body_bytes_max: int = 256 * MIB  # fits an archive; an application may set a lower limit
     read_bytes: int = 64 * KIB
-    """One read. It also bounds pipelining: requests are parsed one at a time, the next when the last is answered, so
-    that no more than one read's worth of them ever waits."""
+    """The size of one read. It also bounds pipelining, because a request is parsed only after the previous response."""
 
     body_read_bytes: int = 64 * KIB
-    """One read of a body that goes on beyond it. Each costs a turn of the loop, so who takes files reads more at
-    a time; a relay may hold one for each of thousands whose other end is slow."""
+    """The size of one read of a large body.
+
+    Each read costs an event-loop iteration, so upload servers raise it. A proxy keeps it low, because it may hold one
+    buffer for each of thousands of slow connections.
+    """
 
     ahead_max: int = 16
-    """Requests in a row that may come before their predecessor's answer has left; further ones wait in `slow_lane`."""
+    """Consecutive pipelined requests that are served without delay. Further ones wait in the penalty queue."""
 
     speaks_for_itself: bool = False
-    """The handler's answers are this server's own, not an app's: 400, 401 and the like are held against a client."""
+    """Whether responses are this server's own, not a proxied app's, so that 400, 401 and the like penalise a client."""
 
     allows_local_plain: bool = False
     """A TLS server also accepts plain HTTP from its own machine, whose traffic crosses no network."""
 
     head_time_s: float = 10.0  # from the first byte (or from the connection's opening) to the end of the head
-    body_idle_s: float = 30.0  # between two pieces of a body, either way
+    body_idle_s: float = 30.0  # between two reads or two writes of a body
     keep_alive_s: float = 75.0  # between two requests
-    body_bytes_a_second_min: int = KIB  # counted only while the client is waited for, after `body_idle_s`
-    linger_s: float = 2.0  # reading on after a refusal, so that its answer isn't lost to a reset
+    body_bytes_a_second_min: int = KIB  # counts only time spent waiting for the client, beyond `body_idle_s`
+    linger_s: float = 2.0  # keep reading after a rejection, so that a reset does not lose the response
     linger_bytes_max: int = 256 * KIB
-    drain_bytes_max: int = 64 * KIB  # of an unread request body, to keep its connection; more closes it
+    drain_bytes_max: int = 64 * KIB  # the largest unread request body that is discarded to reuse its connection
 
-    backlog_s: float = 0.25  # in the kernel's queue, while clients give up there
+    backlog_s: float = 0.25  # the longest wait in the accept queue while clients are abandoning it
     connections_max: int = 10_000
     connections_an_address_max: int = 100  # loopback and trusted proxies are exempt
-    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* fields are believed
+    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()  # their X-Forwarded-* headers are trusted
     gateway: GatewayMode | None = None
-    descriptors_kept: int = KEPT  # of the process, which no connection to this server gets
+    descriptors_kept: int = KEPT  # reserved file descriptors, which this server's connections never use
 
     websocket_message_bytes_max: int = MIB
     websocket_queue_max: int = 64

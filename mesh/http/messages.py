@@ -1,4 +1,4 @@
-"""What the parts of this package speak of: heads, how a body is framed, who is at the ends, a refusal's status."""
+"""Shared types of the HTTP engine: message heads, body framing, connection endpoints and errors."""
 
 from __future__ import annotations
 
@@ -9,8 +9,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 
 Headers = Sequence[tuple[bytes, bytes]]
-"""In the order sent, names in lower case, values without surrounding whitespace. Those of a message that was read are
-shared with the next that says the same, and can't be changed."""
+"""Header pairs in wire order, with lowercase names and trimmed values. Parsed headers are shared and immutable."""
 
 
 class Framing(Enum):
@@ -19,20 +18,20 @@ class Framing(Enum):
     NONE = "none"
     LENGTH = "length"
     CHUNKED = "chunked"
-    UNTIL_CLOSE = "until-close"  # responses alone
+    UNTIL_CLOSE = "until-close"  # responses only
 
 
 class Signal(Enum):
-    """What a reader answers when it has nothing to hand out."""
+    """The result of an HTTP parser call that has no data to return."""
 
-    NEED_DATA = "need-data"  # feed it
+    NEED_DATA = "need-data"  # feed the parser more bytes
     END = "end"  # the message is complete
     CLOSED = "closed"  # the peer closed between two messages
 
 
 @dataclass(slots=True)
 class RequestFields:
-    """What the field lines of a request say. Requests that say the same share one, which nobody changes but as said."""
+    """A request's parsed headers. Requests with equal headers share one instance, so only `onward` may be modified."""
 
     method: str
     headers: Headers
@@ -42,12 +41,12 @@ class RequestFields:
     framing: Framing
     content_length: int
     upgrade: bytes
-    onward: bytes | None = None  # the lines that a relay passes on, once one has (`forwarding`)
+    onward: bytes | None = None  # caches the header lines that the proxy forwards
 
 
 @dataclass(slots=True)
 class RequestHead:
-    """One request's head, after every check. Plain slots, not frozen: freezing costs 0.9 µs a request."""
+    """A validated request line and headers. Not frozen, because freezing costs 0.9 µs per request."""
 
     method: str
     target: bytes  # origin-form (or "*"): path and query as sent, whatever form the client used
@@ -60,31 +59,31 @@ class RequestHead:
     expects_continue: bool
     framing: Framing
     content_length: int
-    upgrade: bytes  # the protocol asked for, in lower case; b"" when Connection does not name it too
+    upgrade: bytes  # the requested protocol, in lower case; b"" unless Connection lists "upgrade"
     fields: RequestFields
 
     def header(self, name: bytes) -> bytes | None:
-        """The first value of a field, by its lower-case name."""
+        """Return the first value of the header with this lowercase name, or None."""
         return first_value(self.headers, name)
 
 
 @dataclass(slots=True)
 class AnswerFields:
-    """An answer's fields without those that the engine writes itself (`responses.ResponseWriter`)."""
+    """Encoded response headers, without the framing and hop-by-hop headers that `ResponseWriter` writes itself."""
 
     lines: bytes  # each with its CRLF
-    length: int | None  # the Content-Length, if they told one
-    close: bool  # they ask for the connection's end
+    length: int | None  # the Content-Length, if given
+    close: bool  # Connection: close was given
     dated: bool
 
 
 AnswerHeaders = Iterable[tuple[bytes, bytes]] | AnswerFields
-"""What a handler gives for its answer's fields."""
+"""The response headers that a handler passes: name-value pairs, or already encoded."""
 
 
 @dataclass(slots=True)
 class ResponseHead:
-    """One response's head as an upstream or a daemon sent it; equal ones are shared, and not to be changed."""
+    """A parsed status line and headers. Equal heads share one instance, so only `onward` may be modified."""
 
     status: int
     reason: bytes
@@ -93,7 +92,7 @@ class ResponseHead:
     framing: Framing
     content_length: int
     upgrade: bytes
-    onward: AnswerFields | None = None  # as a relay passes them on, once one has (`forwarding`)
+    onward: AnswerFields | None = None  # caches the headers that the proxy forwards
 
     def header(self, name: bytes) -> bytes | None:
         return first_value(self.headers, name)
@@ -101,7 +100,7 @@ class ResponseHead:
 
 @dataclass(frozen=True, slots=True)
 class PeerCredentials:
-    """Who holds the other end of a unix socket, as the kernel says (SO_PEERCRED)."""
+    """The process and user at the other end of a Unix socket (SO_PEERCRED)."""
 
     pid: int
     uid: int
@@ -109,7 +108,7 @@ class PeerCredentials:
 
 
 class Via(Enum):
-    """The kind of peer that passes visitors' requests to a gateway, or on from one (`visitors`)."""
+    """The kind of intermediary that forwarded a client's request and reports its address; see `mesh.http.visitors`."""
 
     PROXY = "proxy"  # one of the trusted proxies
     EDGE = "edge"  # a provider's edge
@@ -118,7 +117,7 @@ class Via(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Endpoints:
-    """Where a connection comes from and where it arrived."""
+    """A connection's scheme, client and server addresses, and the proxy that it came through, if any."""
 
     scheme: str = "http"
     client: tuple[str, int] | None = None  # None for a unix socket
@@ -131,9 +130,9 @@ class Endpoints:
 
 
 class HttpRefused(ProtocolError):
-    """The peer broke HTTP or hit a limit: its fault, and the connection ends with it.
+    """The peer violated HTTP or exceeded a limit, and the connection must close.
 
-    `status` is the hint for the edge (RFC 9110 15.5); a client that gets a bad response ignores it.
+    A server responds with `status` (RFC 9110 15.5). A client that received an invalid response ignores it.
     """
 
     def __init__(self, what: str, *, status: int = 400, why: str = "", hint: str = "", code: str | None = None) -> None:
@@ -142,15 +141,15 @@ class HttpRefused(ProtocolError):
 
 
 BROKEN_OFF = "freecloud.broken_off"
-"""An application sets this in its scope when it leaves an answer unfinished on purpose."""
+"""The ASGI scope key that an application sets when it deliberately leaves a response unfinished."""
 
 
 class PeerGone(ConnectionError):
-    """The other side of an HTTP connection went away in the middle; an OSError, as ASGI asks of `send`."""
+    """The HTTP peer disconnected during a message. This is an OSError, as ASGI requires of `send`."""
 
 
 class StoppedReading(PeerGone):
-    """The client took nothing for `body_idle_s`. It cannot be told so, and is only counted by this code."""
+    """The client read nothing for `body_idle_s`. No response can reach it, so the error is only counted."""
 
     code = "limit.send-time"
 
@@ -166,7 +165,7 @@ def first_value(headers: Headers, name: bytes) -> bytes | None:
 
 
 def tokens_of(headers: Headers, name: bytes) -> list[bytes]:
-    """The tokens of all lines of a list field, in lower case, without empty elements (RFC 9110 5.6.1)."""
+    """Return the lowercase, non-empty tokens from all lines of a comma-separated header (RFC 9110 5.6.1)."""
     found: list[bytes] = []
     for field, value in headers:
         if field == name:

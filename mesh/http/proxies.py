@@ -18,7 +18,7 @@ def is_within(address: str, networks: Iterable[Network]) -> bool:
 
 
 def client_scheme(request: RequestHead, endpoints: Endpoints) -> str:
-    """Return "http" or "https": what the client used, by a trusted proxy's word if the request came through one."""
+    """Return the scheme that the client used, "http" or "https". A trusted proxy's X-Forwarded-Proto is honoured."""
     if endpoints.is_proxy and (schemes := tokens_of(request.headers, b"x-forwarded-proto")):
         return "https" if schemes[0] in (b"https", b"wss") else "http"
     return endpoints.scheme

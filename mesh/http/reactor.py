@@ -1,12 +1,11 @@
-"""Many connections in one edge-triggered epoll set, nested in trio.
+"""A reactor that watches many connections in one edge-triggered epoll set, nested in trio.
 
-Each connection still has its task, so that handlers, deadlines and cancellation are trio's own. What is saved is what
-trio spends on every wait: two system calls and two cancel scopes. While a task rests, a callback may deal with what
-arrives, which saves waking it. And what is whole leaves together, once everybody who was ready has been served: a
-process that is woken by the first is awake for the next (half as much again on a virtual machine, where waking a
-processor is dear).
+Each connection keeps its trio task, so handlers, deadlines and cancellation work as usual. The reactor saves the two
+system calls and two cancel scopes that trio spends on each wait, and a callback can handle incoming data without waking
+the task. Complete messages are written together after all ready connections have been served, so the receiving process
+wakes only once. That gains about 50% on a virtual machine, where waking a CPU is expensive.
 
-Where there is no epoll, connections are `streams.SocketByteStream`s.
+Without epoll, connections use `SocketByteStream` instead.
 """
 
 from __future__ import annotations
@@ -28,41 +27,41 @@ from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 EPOLL = hasattr(select, "epoll")
 
 TURNS = 16
-"""Operations that one connection may do in a row before others run: some 100 µs."""
+"""Consecutive I/O operations (about 100 µs) that one connection may do before it yields to other tasks."""
 
 SWEEP_S = 0.2
-"""How late a deadline may be noticed; they are tens of seconds, and there may be ten thousand."""
+"""The resolution of read timeouts. It is coarse because they last tens of seconds and there may be ten thousand."""
 
 
 class Reactor:
-    """The set, and whose turn it is. `run` has to outlive every use of its streams."""
+    """Owns the epoll set and dispatches its events to streams. `run` must outlive every use of those streams."""
 
     def __init__(self, row_s: float = ROW_S) -> None:
         self._epoll = select.epoll()
         self._streams: dict[int, ReactorStream] = {}
         self._outgoing: list[ReactorStream] = []
-        self._flusher: trio.lowlevel.Task | None = None  # for what is to be sent by others than callbacks
+        self._flusher: trio.lowlevel.Task | None = None  # flushes writes that are queued outside callbacks
         self._is_telling = False
         self._rows = Rows(row_s)
         self._clock = reader()
         self._sweep = trio.CancelScope()
         self.nearest = inf
-        """When it is looked next whose time is up."""
+        """The time of the next scan for expired read deadlines."""
         self.now = 0.0
-        """When it was last looked what has arrived."""
+        """The cached current time, updated at each poll."""
 
     def adopt(self, stream: trio.SocketStream) -> ReactorStream:
-        """The same connection; the trio stream is of no further use."""
+        """Move a trio stream's socket into the reactor. The trio stream becomes unusable."""
         family = stream.socket.family
         return ReactorStream(socket.socket(family, socket.SOCK_STREAM, fileno=stream.socket.detach()), self)
 
     def watch(self, stream: ReactorStream, sock: socket.socket) -> None:
-        """Tell this stream from now on what happens to its socket."""
+        """Register the socket, and deliver its epoll events to `stream`."""
         self._epoll.register(sock, select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET)
         self._streams[sock.fileno()] = stream
 
     async def run(self) -> None:
-        """Tell streams what has arrived, until cancelled."""
+        """Dispatch socket events, flush queued writes and expire deadlines until cancelled."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._flush)
@@ -73,7 +72,7 @@ class Reactor:
             self._epoll.close()
 
     def _take(self) -> bool:
-        """Serve a row of those who are ready, if it is their turn."""
+        """Serve one batch of ready connections, unless this event-loop iteration is reserved for other tasks."""
         rows = self._rows
         if rows.others_turns:
             rows.pass_turn(self._clock())
@@ -91,7 +90,7 @@ class Reactor:
         return True
 
     def send_soon(self, stream: ReactorStream) -> None:
-        """Have this stream send what it holds when everybody who is ready has had a turn."""
+        """Schedule a flush of the stream for after all ready connections have been served."""
         self._outgoing.append(stream)
         if self._flusher is not None and not self._is_telling:
             flusher, self._flusher = self._flusher, None
@@ -99,7 +98,7 @@ class Reactor:
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """What somebody else than a callback has streams send within leaves at the end, at once."""
+        """Batch the `send_soon` writes made inside the block, and flush them at its end. For use outside callbacks."""
         self._is_telling = True
         try:
             yield
@@ -108,18 +107,20 @@ class Reactor:
             self._is_telling = False
 
     def wait_until(self, deadline: float) -> None:
-        """Somebody waits no longer than this."""
+        """Make sure that the next scan for expired reads runs no later than `deadline`."""
         if deadline < self.nearest:
             self.nearest = self._sweep.deadline = deadline
 
     def watch_room(self, sock: socket.socket) -> None:
-        """Something was left unsent: `signal` tells when there is room for more."""
+        """Also watch the socket for writability, because it has unsent data."""
         if not self._epoll.closed:
             self._epoll.modify(sock, select.EPOLLIN | select.EPOLLOUT | select.EPOLLRDHUP | select.EPOLLET)
 
     def forget(self, sock: socket.socket) -> None:
-        """It is about to be closed. That alone would not take it out of the set while a child is being started, which
-        holds a copy of every descriptor until it has become its program."""
+        """Unregister a socket before it is closed.
+
+        Closing alone would leave it in the epoll set while a forked child holds a copy of the descriptor before exec.
+        """
         del self._streams[sock.fileno()]
         if not self._epoll.closed:
             self._epoll.unregister(sock)
@@ -142,7 +143,7 @@ class Reactor:
             await trio.lowlevel.wait_task_rescheduled(abort)
 
     async def _expire(self) -> None:
-        """Wake whoever has waited long enough. One timer for all: they are many, and nearly all end in time."""
+        """Wake readers whose deadline has passed. They share one timer, because they are many and few time out."""
         while True:
             with trio.CancelScope(deadline=self.nearest) as self._sweep:
                 await trio.sleep_forever()
@@ -152,7 +153,11 @@ class Reactor:
 
 @asynccontextmanager
 async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
-    """Run a reactor within this block, where there can be one; it ends last, cancelled or not. See `Rows`."""
+    """Run a reactor for the whole block, even during cancellation. Yield None if the system has no epoll.
+
+    Args:
+        row_s: The time budget for one batch of ready connections.
+    """
     if not EPOLL:
         yield None
         return
@@ -172,9 +177,9 @@ async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
 
 
 class ReactorStream:
-    """A connected socket that knows whether there is anything to read; a `ByteStream`.
+    """A `ByteStream` over a socket whose readiness the `Reactor` tracks.
 
-    What callbacks ask for each request are plain attributes: a property costs as much as a call.
+    State that callbacks read on every request is in plain attributes, because a property costs a call.
     """
 
     __slots__ = (
@@ -198,20 +203,20 @@ class ReactorStream:
         self._sock = sock
         self.reactor = reactor
         self.readable = True
-        """May there be something to read, or the end?"""
-        self._ending = False  # the other side has finished, or the connection broke: reading tells
+        """Whether a read might return data or EOF."""
+        self._ending = False  # the peer closed its side or the connection broke; a read shows which
         self._waiter: trio.lowlevel.Task | None = None
         self._until = inf
         self._has_come = False
         self._interrupted = False
         self.unsent = b""
-        """What is left to send; to be read only."""
-        self._queued = False  # the reactor will send it in a moment
+        """Buffered output that the kernel has not accepted yet. Callers must not modify it."""
+        self._queued = False  # the reactor has a flush scheduled
         self._turns = 0
         self.on_ready: Callable[[], None] | None = None
-        """Is called whenever there is something to read; it may be set as long as nobody waits for that."""
+        """Called whenever the socket becomes readable. It may be set only while no task is waiting to read."""
         self.resting = False
-        """Does somebody `rest` with a callback, and hasn't been woken yet?"""
+        """Whether a task is parked in `rest` while a callback handles incoming data."""
         try:
             reactor.watch(self, sock)
         except OSError:
@@ -226,7 +231,7 @@ class ReactorStream:
         return piece
 
     async def receive_before(self, max_bytes: int, deadline: float) -> bytes | None:
-        """As `receive_some`; None when the time is up, or `interrupt` was called."""
+        """Read like `receive_some`, but return None at the deadline or after `interrupt`."""
         self._interrupted = False
         await self._take_turn()
         while True:
@@ -236,12 +241,12 @@ class ReactorStream:
                 return None
 
     def wait_for(self, least_bytes: int) -> None:
-        """Whoever waits to read is woken for no less, but for the end."""
-        with contextlib.suppress(OSError):  # it is closed, or of a kind that wakes for each byte
+        """Wake the reader only when `least_bytes` are available, or at EOF (SO_RCVLOWAT)."""
+        with contextlib.suppress(OSError):  # the socket is closed or does not support the option
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least_bytes)
 
     def receive_now(self, max_bytes: int) -> bytes | None:
-        """What is there; None when nothing is."""
+        """Read without blocking. Return None if no data is available."""
         if not self.readable:
             return None
         try:
@@ -249,25 +254,25 @@ class ReactorStream:
         except BlockingIOError:
             self.readable = False
             return None
-        # Less than was asked for is all there is (epoll(7), Q9), but for the end itself.
+        # A short read has drained the socket (epoll(7), Q9), although an EOF may still be pending.
         self.readable = self._ending or len(piece) == max_bytes or not piece
         return piece
 
     def receive_last(self, max_bytes: int) -> bytes | None:
-        """What has come and was not told yet: a last look, before a connection at rest is closed."""
+        """Read without blocking even if epoll reported nothing, as a last check before closing an idle connection."""
         self.readable = True
         return self.receive_now(max_bytes)
 
     @property
     def ending(self) -> bool:
-        """Has the other side finished, or the connection broken? What it has sent before may still be there."""
+        """Whether the peer closed its side or the connection broke. Earlier data may still be readable."""
         return self._ending
 
     async def rest(self, on_ready: Callable[[], None] | None, deadline: float) -> bool:
-        """Wait while this deals with what arrives; None: until something has arrived, or the connection ends.
+        """Park the task while `on_ready` handles incoming data. Without a callback, data or EOF wakes the task.
 
         Returns:
-            True once `rouse` was called; False at the deadline, which `prolong` moves, or after `interrupt`.
+            True if woken by data or `rouse`. False after `interrupt` or at the deadline, which `prolong` can move.
         """
         assert self._waiter is None, "one task reads"
         self.on_ready, self.resting = on_ready, on_ready is not None
@@ -278,29 +283,29 @@ class ReactorStream:
         return self._has_come
 
     def rouse(self) -> None:
-        """End somebody's `rest`."""
+        """Wake the task that is parked in `rest`, which then returns True."""
         self._wake(True)
 
     def prolong(self, deadline: float) -> None:
-        """Whoever waits does so until then."""
+        """Move the waiting reader's deadline."""
         self._until = deadline
         if deadline < self.reactor.nearest:
             self.reactor.wait_until(deadline)
 
     def interrupt(self) -> None:
-        """Whoever waits to read waits no longer."""
+        """Wake the waiting reader as if its deadline had passed."""
         self._interrupted = True
         self._wake(False)
 
     def _abort(self, _: object) -> trio.lowlevel.Abort:
-        """Whoever waits is cancelled."""
+        """Clear the wait state when trio cancels the waiting reader."""
         self._waiter = self.on_ready = None
         self.resting = False
         return trio.lowlevel.Abort.SUCCEEDED
 
     def _wake(self, has_come: bool) -> None:
         waiter, self._waiter = self._waiter, None
-        self.on_ready, self.resting = None, False  # who is awake sees to it
+        self.on_ready, self.resting = None, False  # the woken task handles input from here on
         if waiter is not None:
             self._has_come = has_come
             trio.lowlevel.reschedule(waiter)
@@ -311,31 +316,31 @@ class ReactorStream:
         await self.send_before(data, inf)
 
     async def send_before(self, data: bytes, deadline: float) -> bool:
-        """As `send_all`; False when the time is up, and the connection of no further use."""
+        """Send like `send_all`, but return False at the deadline. The connection is then unusable."""
         await self._take_turn()
         self.unsent += data
         self._send()
         return not self.unsent or await self._send_rest(deadline)
 
     def send_now(self, blocks: Sequence[bytes | memoryview]) -> int:
-        """How much of these the kernel took, though nothing may be waiting to leave before them."""
+        """Write without blocking and return the number of bytes sent. No earlier output may still be buffered."""
         try:
             return self._sock.sendmsg(blocks)
         except BlockingIOError:
             return 0
 
     async def wait_room(self, deadline: float) -> bool:
-        """Whether there was room for more by then."""
+        """Wait until the socket is writable. Return False at the deadline."""
         with trio.move_on_at(deadline) as scope:
             await trio.lowlevel.wait_writable(self._sock)
         return not scope.cancelled_caught
 
     def send_soon(self, block: bytes) -> bool:
-        """Send this when everybody who is ready has had a turn; what does not fit then leaves at its reader's pace.
+        """Queue `block` for the reactor's next batched write. Any remainder is sent as the socket becomes writable.
 
         Returns:
-            False: It is too large, or one is waiting already, as when a client asks without waiting for answers: send
-            it, at its reader's pace.
+            False if the block is too large or output is already queued, as with pipelining. The caller must then
+            send the block itself.
         """
         if self._queued or self.unsent or len(block) > SOON_BYTES_MAX:
             return False
@@ -345,12 +350,12 @@ class ReactorStream:
         return True
 
     def keep_unsent_below(self, size_bytes: int) -> None:
-        """The kernel takes no more beyond what is on its way; by itself it takes megabytes for one who never reads."""
-        with contextlib.suppress(OSError):  # it is closed, or no TCP
+        """Limit the unsent data in the kernel's buffer, which by default grows to megabytes if the peer never reads."""
+        with contextlib.suppress(OSError):  # the socket is closed or is not TCP
             self._sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size_bytes)
 
     def take_back(self) -> None:
-        """What `send_soon` has kept, and is not gone yet, stays here."""
+        """Discard the output that `send_soon` queued and that has not been written yet."""
         self.unsent = b""
 
     async def send_eof(self) -> None:
@@ -362,7 +367,7 @@ class ReactorStream:
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """As `aclose`, without letting others run."""
+        """Close the socket without yielding to other tasks."""
         if self._sock.fileno() >= 0:
             with contextlib.suppress(OSError):
                 self._send()
@@ -370,15 +375,15 @@ class ReactorStream:
             self.reactor.forget(self._sock)
             self._sock.close()
             self.readable = True
-            self._wake(True)  # whoever reads is told
+            self._wake(True)  # the waiting reader gets an error
 
     def _send(self) -> None:
-        """As much as the kernel takes now."""
+        """Write as much buffered output as the kernel accepts without blocking."""
         if self.unsent:
             try:
                 self.unsent = self.unsent[self._sock.send(self.unsent) :]
             except BlockingIOError:
-                return  # there is no room now
+                return  # the send buffer is full
 
     async def _send_rest(self, deadline: float) -> bool:
         with trio.CancelScope(deadline=deadline):
@@ -393,15 +398,15 @@ class ReactorStream:
             self._turns = 0
             await trio.lowlevel.checkpoint()
 
-    # --- what the reactor says --------------------------------------------------------------------------------
+    # --- called by the reactor ----------------------------------------------------------------------------------
 
     def signal(self, events: int) -> None:
-        """Something has arrived, the connection ends, or there is room for what was left unsent."""
+        """Handle epoll events: flush if writable, and notify the callback or the reader of data, EOF or an error."""
         if events != select.EPOLLIN:
             if events & select.EPOLLOUT and self.unsent:
                 self.flush()
             if events & ~(select.EPOLLIN | select.EPOLLOUT):
-                self._ending = True  # reading tells what is wrong
+                self._ending = True  # the next read reports the cause
             if events == select.EPOLLOUT:
                 return
         self.readable = True
@@ -411,13 +416,13 @@ class ReactorStream:
             self._wake(True)
 
     def flush(self) -> None:
-        """Send what `send_soon` has kept."""
+        """Write the output that `send_soon` queued, without blocking."""
         self._queued = False
         try:
             if unsent := self.unsent:
                 self.unsent = unsent[self._sock.send(unsent) :]
         except BlockingIOError:
-            pass  # there is no room now
+            pass  # the send buffer is full
         except OSError:
             if self._sock.fileno() < 0:
                 return
@@ -427,7 +432,7 @@ class ReactorStream:
             self.reactor.watch_room(self._sock)
 
     def expire(self, now: float) -> float:
-        """End a wait whose time is up; returns when that will be."""
+        """Wake the reader if its deadline has passed. Return the deadline that is still pending, or infinity."""
         if self._waiter is None:
             return inf
         if self._until <= now:

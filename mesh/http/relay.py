@@ -1,8 +1,8 @@
-"""One request to an upstream and its response back, streamed both ways and written anew in both directions.
+"""Proxies one request to an upstream and streams the response back.
 
-What is passed on was parsed here and is framed here, so that no two parsers ever see the same bytes (attack 26). The
-pace of the slower side is the pace of both: nothing is queued beyond one piece. Who is asked, and what to do when it
-fails, is the caller's business; it gets an `Outcome` that says how far things went.
+Both messages are parsed and serialised again, so no two parsers see the same bytes, which prevents request smuggling.
+At most one read is buffered, so the slower side sets the pace. The caller chooses the upstream, and decides from the
+returned `Outcome` whether to retry.
 """
 
 from __future__ import annotations
@@ -25,61 +25,65 @@ from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
 from mesh.http.upgraded import converse
 
 HINTS_MAX = 32
-"""Informational answers (1xx) before the final one; Go's client took 5."""
+"""The most 1xx responses that an upstream may send before the final one. Go's client allowed 5."""
 
 REPLAY_BYTES_MAX = 64 * 1024
-"""Never more of a body is kept to be sent again."""
+"""The most bytes of a request body that are buffered for a retry."""
 
 GATHER_BYTES_MAX = 64 * 1024
 GATHER_S = 0.5
-"""A response of at most this length to a safe request is held this long for the rest of its body. Many servers write
-headers and body separately, and a request whose replica dies in between can be retried only if the client has seen
-nothing."""
+"""How long a short response to a safe request is held back until its body is complete.
+
+Many servers write headers and body separately. If the upstream dies in between, the request can be retried only if the
+client has seen nothing.
+"""
 
 CLOSE_S = 2.0
 
 WATCH_AFTER_S = 1.0
-"""A read from an upstream that takes longer is worth a task that looks whether the client still waits: clients that
-give up would otherwise fill an app that hangs with requests that nobody waits for."""
+"""After waiting this long for an upstream, start a task that watches for the client's disconnect.
+
+Otherwise abandoned requests would pile up at an app that hangs.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class RelayLimits:
-    """How long an upstream is waited for; source: nginx's proxy_read_timeout, 60 s, and more where silence is usual."""
+    """Upstream timeouts. Source: nginx's proxy_read_timeout of 60 s, raised for streams that are often idle."""
 
-    answer_s: float = 60.0  # from the request's end to the response's head, and to take one piece of a body
-    idle_s: float = 300.0  # between two pieces of a response: event streams are silent for long
+    answer_s: float = 60.0  # from the end of the request to the response headers; also for each write
+    idle_s: float = 300.0  # between two reads of a response body; event streams have long gaps
     upgraded_idle_s: float = 3600.0  # in a WebSocket, both ways
     http: HttpLimits = DEFAULT_LIMITS
 
 
 class Fate(Enum):
-    """How a relayed request ended, told by how far it came."""
+    """How a proxied request ended: served, or the stage at which the upstream failed."""
 
     SERVED = "served"
     NO_ANSWER = "no-answer"  # written, at least in part; nothing came back, or only the start of a held response
-    TIMED_OUT = "timed-out"  # not a byte came back in `answer_s`
-    BAD_ANSWER = "bad-answer"  # what came back is no response; nothing of it was passed on
-    BROKEN = "broken"  # the response had begun and did not end; the client sees it torn
+    TIMED_OUT = "timed-out"  # nothing came back within `answer_s`
+    BAD_ANSWER = "bad-answer"  # the response was invalid; none of it was forwarded
+    BROKEN = "broken"  # the response started but did not finish; the client sees it truncated
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What came of one try at one upstream."""
+    """The result of one attempt to proxy a request to an upstream."""
 
     fate: Fate
     status: int = 0
-    bytes_sent: int = 0  # of the body, to the client
-    answered_s: float = 0.0  # from the last piece written to the response's head
+    bytes_sent: int = 0  # body bytes sent to the client
+    answered_s: float = 0.0  # from the last write of the request to the response headers
     upgraded: bool = False
     detail: str = ""
 
 
 class RequestBody:
-    """A request's body for one or more tries: what was read is kept for the next, up to REPLAY_BYTES_MAX."""
+    """A request body that can be replayed for a retry, as long as at most `REPLAY_BYTES_MAX` has been read."""
 
     pace: Callable[[int], Awaitable[None]] | None = None
-    """Waited for with the size of each piece beyond those that are kept."""
+    """A throttling hook, awaited with the size of each read once the body has outgrown the replay buffer."""
 
     def __init__(self, exchange: Exchange) -> None:
         self._exchange = exchange
@@ -90,37 +94,37 @@ class RequestBody:
 
     @property
     def small(self) -> bool:
-        """Is it known to be no larger than what is kept? Then it is read whole before the upstream sees any."""
+        """Whether the body is known to fit the replay buffer. Such a body is read in full before it is forwarded."""
         request = self._exchange.request
         return request.framing is Framing.NONE or (
             request.framing is Framing.LENGTH and request.content_length <= REPLAY_BYTES_MAX
         )
 
     async def whole(self) -> bytes:
-        """All of a small body."""
+        """Read and return the entire body, which must fit the replay buffer."""
         while not self.complete:
             await self.next()
         return b"".join(self._kept)
 
     def take_arrived(self) -> None:
-        """Before the first try: keep what came with the head. A body in chunks may be complete by that."""
+        """Buffer the body bytes that came with the headers, before the first attempt. They may be the whole body."""
         if piece := self._exchange.receive_arrived(REPLAY_BYTES_MAX):
             self._kept, self._kept_bytes = [piece], len(piece)
         self.complete = self._exchange.body_complete
 
     def kept(self) -> list[bytes]:
-        """What earlier tries have read, to be sent first."""
+        """Return the body data that earlier attempts read, which a retry must send first."""
         assert self.replayable, "a body that was not kept cannot be sent again"
         return list(self._kept)
 
     async def next(self) -> bytes:
-        """The next piece that nobody has read, b"" after the last.
+        """Read the next bytes of the body from the client. Return b"" at its end.
 
         Raises:
-            HttpRefused, PeerGone: The client's fault; not the upstream's, and not to be retried.
+            HttpRefused, PeerGone: The client is at fault, not the upstream. Do not retry.
         """
         piece = b"" if self.complete else await self._exchange.receive()
-        await trio.lowlevel.checkpoint_if_cancelled()  # who had to give way as its last piece came must not be served
+        await trio.lowlevel.checkpoint_if_cancelled()  # do not serve a client that was evicted during its last read
         if not piece:
             self.complete = True
             return b""
@@ -135,7 +139,7 @@ class RequestBody:
 
 
 class Upstream:
-    """One connection to an upstream, for one request after the other; `on_closed` is called once, at its end."""
+    """A connection to an upstream that carries one request at a time. `on_closed` is called once, when it closes."""
 
     def __init__(self, stream: ByteStream, limits: RelayLimits, *, on_closed: Callable[[], None] | None = None) -> None:
         self.stream = stream
@@ -143,11 +147,11 @@ class Upstream:
         self.idle_since = 0.0
         self.reusable = True
         self.sent_at: float | None = None
-        """When the request that is relayed next was sent already, if so."""
+        """When the fast path sent the request that `relay` is about to take over, or None if it is still unsent."""
         self._on_closed = on_closed
 
     def close(self) -> None:
-        """As `aclose`, for a stream of the reactor."""
+        """Close the connection synchronously. The stream must be a `ReactorStream`."""
         assert isinstance(self.stream, ReactorStream)
         self._tell_closed()
         self.stream.close()
@@ -164,7 +168,7 @@ class Upstream:
 
 
 class UpstreamFailed(Exception):
-    """Inside this module: the try is over, and why."""
+    """Ends a proxy attempt because the upstream failed. `relay` converts it to an `Outcome`."""
 
     def __init__(self, fate: Fate, detail: str) -> None:
         super().__init__(detail)
@@ -182,15 +186,15 @@ async def relay(
 ) -> Outcome:
     """Send the exchange's request to the upstream and its response to the client.
 
-    Afterwards `upstream.reusable` says whether it may take another request; one that answered before the request
-    was all sent may not, for nobody knows where it thinks that the next one begins.
+    Afterwards `upstream.reusable` says whether the connection can carry another request. It cannot if the upstream
+    responded before the whole request was sent, because the start of the next request would be ambiguous.
 
     Args:
         on_answer: Called once if a response begins.
 
     Raises:
-        HttpRefused: The client's request is broken; the edge answers it.
-        PeerGone: The client left.
+        HttpRefused: The client's request is invalid. The client's connection sends the error response.
+        PeerGone: The client disconnected.
     """
     relaying = _Relaying(exchange, upstream, body, limits, on_answer)
     upstream.reusable = False
@@ -203,7 +207,7 @@ async def relay(
 
 
 class _Relaying:
-    """The two directions of one try."""
+    """One proxy attempt: sends the request to the upstream and streams the response back."""
 
     def __init__(
         self,
@@ -220,7 +224,7 @@ class _Relaying:
         self._body = body
         self._limits = limits
         self._began = trio.current_time()
-        self._is_sending = False  # a body is on its way, each piece within a deadline of its own
+        self._is_sending = False  # the request body is being sent; each write has its own deadline
         self._all_sent = False
         self._prefix = b""
         self._client_fault: HttpRefused | PeerGone | None = None
@@ -246,7 +250,7 @@ class _Relaying:
             await self._both_ways(head)
         self._upstream.reusable = (
             self._all_sent
-            and request.framing is not Framing.CHUNKED  # one that knows no chunks takes them for the next request
+            and request.framing is not Framing.CHUNKED  # a naive upstream would parse the chunks as a request
             and not self.outcome.upgraded
             and self._reader.complete
             and not self._reader.ended
@@ -274,8 +278,11 @@ class _Relaying:
             raise failure
 
     async def _send_body(self, head: bytes, scope: trio.CancelScope) -> None:
-        """The request to the upstream, beside its answer. A client that fails ends both; an upstream that takes no
-        more may have answered already, so that is left to the other direction to find out."""
+        """Stream the request to the upstream while another task reads the response.
+
+        A client error cancels both tasks. A failed write is left for the reading task to detect, because the upstream
+        may already have responded.
+        """
         chunked = self._exchange.request.framing is Framing.CHUNKED
         kept = self._body.kept()
         try:
@@ -360,11 +367,13 @@ class _Relaying:
     def _next_piece(self) -> bytes | Signal:
         try:
             return self._reader.next_body()
-        except (HttpRefused, PeerGone) as error:  # not the client's fault, which the same errors would say
+        except (HttpRefused, PeerGone) as error:  # wrapped, because these errors would blame the client
             raise UpstreamFailed(Fate.BAD_ANSWER, str(error)) from error
 
     async def _next_head(self) -> ResponseHead:
-        """The final head; informational ones are the relay's own to send, so the upstream's end here."""
+        """Read the upstream's final response head, or a 101. Other 1xx responses are dropped: the proxy sends its
+        own.
+        """
         method, hints = self._exchange.request.method, 0
         while True:
             try:
@@ -386,13 +395,13 @@ class _Relaying:
                 await self._fill(self._began + self._limits.answer_s)
 
     async def _listen(self) -> None:
-        """A short read from an upstream that owes nothing yet, for it has not got all of the request."""
+        """Read briefly from the upstream while the request is still being sent. A timeout is not an error yet."""
         failure = await self._read(trio.current_time() + WATCH_AFTER_S)
         if failure is not None and failure.fate is not Fate.TIMED_OUT:
             raise failure
 
     async def _fill(self, deadline: float) -> None:
-        """One read from the upstream; one that takes long is given up as soon as the client is."""
+        """Read once from the upstream. A slow read is cancelled if the client disconnects."""
         failure = await self._read(min(deadline, trio.current_time() + WATCH_AFTER_S))
         if failure is not None and failure.fate is Fate.TIMED_OUT and trio.current_time() < deadline:
             read = partial(self._read, deadline)
@@ -416,13 +425,13 @@ class _Relaying:
             taken = await send_within(self._upstream.stream, block, self._limits.answer_s)
         except BROKEN as error:
             if self._body.small:
-                return  # it may have answered before it closed: the answer is looked for first
+                return  # the upstream may have responded before it closed, so try to read first
             raise UpstreamFailed(Fate.NO_ANSWER, str(error)) from error
         if not taken:
             raise UpstreamFailed(Fate.TIMED_OUT, "the app stopped reading the request")
 
     async def _converse(self, head: ResponseHead) -> None:
-        """Bytes both ways after a 101, until both sides have finished."""
+        """Forward the 101 response, then copy bytes both ways until both sides finish."""
         self.outcome.upgraded = True
         client = await self._exchange.upgrade(upgrade_headers(head))
         was_idle = await converse(

@@ -1,7 +1,7 @@
-"""Writing messages: what an application or an upstream says becomes bytes that mean one thing only.
+"""Serialises HTTP messages with unambiguous framing.
 
-`ResponseWriter` chooses how the body's end is told and holds the application to it; hop-by-hop fields are the
-engine's alone. Nothing that comes out can hold a line that nobody meant (no CR, LF or NUL survives a header).
+`ResponseWriter` chooses the body's framing and enforces it. Only the engine writes hop-by-hop headers. Headers that
+contain CR, LF or NUL are rejected, which prevents response splitting.
 
 Source: RFC 9112 §6, RFC 9110 §7.6.1.
 """
@@ -20,21 +20,21 @@ from mesh.http.messages import AnswerFields, AnswerHeaders, Framing, Headers, Ht
 HOP_BY_HOP = frozenset(
     (b"connection", b"keep-alive", b"proxy-connection", b"te", b"trailer", b"transfer-encoding", b"upgrade")
 )
-"""Fields that speak of one connection (RFC 9110 7.6.1); they are never taken over from an application or a peer."""
+"""Headers that apply to a single connection (RFC 9110 7.6.1). They are never copied from an application or a peer."""
 
 _STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n".encode() for status in HTTPStatus}
 
 
 class BadAnswer(FailedError):
-    """The application's answer can't be put into HTTP: its fault, not the client's."""
+    """The application produced a response that is not valid HTTP."""
 
 
 class ResponseWriter:
-    """The answer to one request: `head`, then `data` as often as need be, then `end`; `keep_alive` when all is said.
+    """Serialises one response. Call `head`, `data` any number of times, and `end`; then check `keep_alive`.
 
     Args:
-        request: What is answered; None for a request that couldn't be read.
-        keep_alive: Whether the connection may go on afterwards, if the answer allows it.
+        request: The request being answered, or None if it could not be parsed.
+        keep_alive: Whether the connection may be reused, provided that the response allows it.
     """
 
     __slots__ = ("_framing", "_http_1_0", "_left", "_method", "keep_alive", "started")
@@ -48,7 +48,7 @@ class ResponseWriter:
         self._left = 0
 
     def whole(self, status: int, headers: AnswerHeaders, body: bytes, *, date: bytes) -> bytes:
-        """All of an answer; raises as `head`, `data` and `end` do, which are the long way to the same bytes."""
+        """Serialise a complete response. Equivalent to `head`, `data` and `end`, including their errors, but faster."""
         fields = headers if isinstance(headers, AnswerFields) else fields_of(headers)
         plain = self._method == "GET" and status >= 200 and status not in (204, 304)
         if plain and self.keep_alive and not fields.close and fields.length in (None, len(body)):
@@ -57,14 +57,14 @@ class ResponseWriter:
         return self.head(status, fields, date=date, whole=len(body)) + self.data(body) + self.end()
 
     def head(self, status: int, headers: AnswerHeaders, *, date: bytes, whole: int | None) -> bytes:
-        """The status line and the fields.
+        """Serialise the status line and headers, and choose the body's framing.
 
         Args:
-            date: The value of the Date field.
-            whole: The body's size, when it is known to be all there; else None.
+            date: The value of the Date header.
+            whole: The body's size if the whole body is available, otherwise None.
 
         Raises:
-            BadAnswer: Fields that no response can have.
+            BadAnswer: A header is invalid.
         """
         assert not self.started, "one response a request"
         fields = headers if isinstance(headers, AnswerFields) else fields_of(headers)
@@ -93,10 +93,10 @@ class ResponseWriter:
         return (_STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()) + lines + b"\r\n"
 
     def data(self, piece: bytes) -> bytes:
-        """A piece of the body, framed; b"" when this response has none (HEAD, 204, 304).
+        """Frame part of the body. Return b"" if the response has no body (HEAD, 204, 304).
 
         Raises:
-            BadAnswer: More than the Content-Length says.
+            BadAnswer: The body exceeds its Content-Length.
         """
         match self._framing:
             case Framing.NONE:
@@ -112,10 +112,10 @@ class ResponseWriter:
                 return piece
 
     def end(self) -> bytes:
-        """What tells the body's end.
+        """Return the bytes that terminate the body, if its framing needs any.
 
         Raises:
-            BadAnswer: Less than the Content-Length says: the connection must be closed, so that the client notices.
+            BadAnswer: The body is shorter than its Content-Length. Close the connection so that the client notices.
         """
         if self._framing is Framing.CHUNKED:
             return b"0\r\n\r\n"
@@ -125,20 +125,20 @@ class ResponseWriter:
 
 
 def whole_answer(status: int, fields: AnswerFields, date: bytes, body: bytes) -> bytes:
-    """An answer to GET with a body, on a connection that goes on: what a `ResponseWriter` comes to."""
+    """Serialise a complete keep-alive response to a GET, giving the same bytes as `ResponseWriter`."""
     line = _STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()
     dated = b"" if fields.dated else b"date: %b\r\n" % date
     return b"%b%bcontent-length: %d\r\n%b\r\n%b" % (line, fields.lines, len(body), dated, body)
 
 
 def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> AnswerFields:
-    """An application's headers, without hop-by-hop ones. It says the same again and again: the last ones are kept.
+    """Encode an application's response headers, dropping hop-by-hop ones. Recent results are cached.
 
     Raises:
-        BadAnswer: Fields that no response can have.
+        BadAnswer: A header is invalid.
     """
     pairs, size = [], 0
-    for name, value in headers:  # ASGI allows lists for pairs, and those are no keys
+    for name, value in headers:  # ASGI allows lists as pairs, and lists cannot be cache keys
         pairs.append((name, value))
         size += len(value)
     read = _read_fields if size <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
@@ -167,10 +167,10 @@ def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> AnswerFields:
 
 
 def encode_lines(fields: Headers) -> bytes:
-    """Field lines.
+    """Encode headers as CRLF-terminated lines.
 
     Raises:
-        BadAnswer: A value holds CR, LF or NUL: it would end its line and begin another (response splitting).
+        BadAnswer: A value contains CR, LF or NUL, which would allow response splitting.
     """
     lines = b"".join([b"%b: %b\r\n" % field for field in fields])
     if lines.count(b"\n") != len(fields) or lines.count(b"\r") != len(fields) or b"\0" in lines:
@@ -179,12 +179,12 @@ def encode_lines(fields: Headers) -> bytes:
 
 
 def encode_fields(fields: Headers) -> bytes:
-    """Field lines and the empty line; raises as `encode_lines`."""
+    """Encode headers and the empty line that ends them. Raises as `encode_lines`."""
     return encode_lines(fields) + b"\r\n"
 
 
 def problem(status: int, title: str, *, code: str, detail: str = "", hint: str = "") -> tuple[Headers, bytes]:
-    """An RFC 9457 document for errors that the engine and the ingress tell themselves: its headers and its body."""
+    """Return the headers and body of an RFC 9457 problem response, for errors of the engine or the ingress."""
     document = {"type": "about:blank", "title": title, "status": status, "code": code}
     if detail:
         document["detail"] = detail
@@ -195,16 +195,16 @@ def problem(status: int, title: str, *, code: str, detail: str = "", hint: str =
 
 
 def refusal(error: HttpRefused) -> tuple[int, Headers, bytes]:
-    """How a refused request is answered: status, headers, body."""
+    """Return the status, headers and body of the error response to a rejected request."""
     headers, body = problem(error.status, error.what, code=error.stable_code, detail=error.why)
     return error.status, headers, body
 
 
 def encode_request(method: str, target: bytes, host: bytes, headers: Headers, framing: Framing, length: int) -> bytes:
-    """A request's head for an upstream; framing fields are written here and taken over from nowhere.
+    """Serialise a request head for an upstream. Framing headers are always generated here, never copied.
 
     Args:
-        headers: Without Host, hop-by-hop and framing fields.
+        headers: Must not contain Host, hop-by-hop or framing headers.
     """
     fields: list[tuple[bytes, bytes]] = [(b"host", host)] if host else []
     fields += headers

@@ -1,6 +1,6 @@
-"""The HTTP server: listeners, a task per connection, limits on how many, and an orderly end.
+"""The HTTP server: listeners, a task per connection, connection limits and graceful shutdown.
 
-A connection is served by `connection.HttpConnection`; who gets in is decided in `admission`.
+`HttpConnection` serves each connection, and `mesh.http.admission` decides which ones to accept or evict.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ Tls = ssl.SSLContext | ChooseContext
 
 @dataclass(frozen=True, slots=True)
 class HttpStatistics:
-    """A server's figures since it started, but for the first, which is of now."""
+    """A server's counters since it started. Only `connections` is a current value."""
 
     connections: int
     accepted: int
-    turned_away: int  # over a limit of connections
+    turned_away: int  # rejected by a connection limit
     requests: int
-    refused: tuple[tuple[str, int], ...]  # by the error's code, which names the limit that was hit
-    slowed: int  # turns that were waited for in the slow lane
+    refused: tuple[tuple[str, int], ...]  # by error code, which names the limit that was hit
+    slowed: int  # waits in the penalty queues
     timed_out: int
     gone: int
     failed: int
-    reached: tuple[tuple[str, int], ...] = ()  # limits that refuse no request, by their settings
+    reached: tuple[tuple[str, int], ...] = ()  # hits of limits that reject no request, by setting name
 
 
 class HttpServer:
@@ -57,14 +57,13 @@ class HttpServer:
 
     Args:
         handler: Called for each request with its `Exchange`.
-        tls: When given, connections speak TLS first; its handshake has `head_time_s`. A function chooses the context
-            for each connection.
-        shed: Why no request is served now, if so; asked before each.
-        is_tight: Whether memory is; see `admission`.
-        shortcut: Answers some requests in the handler's place.
-        reserved: Handles the paths under `RESERVED_PREFIX`, which are never shed. The shortcut must not take them.
+        tls: A TLS context, or a function that chooses one per connection. `head_time_s` limits the handshake.
+        shed: Called before each request. Returns the error to reject it with, or None to serve it.
+        is_tight: Returns whether the process is near its memory limit; see `mesh.http.admission`.
+        shortcut: A fast path that answers some requests instead of the handler.
+        reserved: Handles the paths under `RESERVED_PREFIX`, which are never shed. The fast path must not take them.
         is_exempt: Whether a peer's address stands for many clients, as a CDN's does. It is then exempt from the limit
-            of connections per address and from the slow lane, but its headers are not trusted.
+            of connections per address and from the penalty queue, but its headers are not trusted.
     """
 
     def __init__(
@@ -88,7 +87,7 @@ class HttpServer:
         self._limits = limits
         self._tls = tls
         self.reactor: Reactor | None = None
-        """Runs while the server does, for connections that its handler needs; None where there can be none."""
+        """The running server's epoll reactor, which handlers may use for upstreams. None with TLS or without epoll."""
         self._counts = Counts()
         self._lane, self._overdue = SlowLane(), SlowLane()
         self._connections: dict[HttpConnection, None] = {}
@@ -131,7 +130,7 @@ class HttpServer:
 
     @asynccontextmanager
     async def _reacting(self) -> AsyncIterator[None]:
-        """Have a reactor meanwhile; TLS has no use for one."""
+        """Run an epoll reactor during the block, unless the server uses TLS, which cannot use one."""
         if self._tls is not None:
             yield
             return
@@ -142,7 +141,7 @@ class HttpServer:
                 self.reactor = None
 
     async def drain(self, deadline: float) -> None:
-        """Take no more connections, let idle ones end, give those at work until the deadline; then end all."""
+        """Stop accepting, close idle connections, and give active ones until the deadline. Then close them all."""
         await self.finish(deadline)
         self._scope.cancel()
 
@@ -179,7 +178,7 @@ class HttpServer:
         )
 
     async def serve_stream(self, stream: ByteStream, endpoints: Endpoints, *, visitor: Visitor | None = None) -> None:
-        """Serve one connection to its end; without a `visitor` it came some other way than by a listener."""
+        """Serve one connection until it closes. Without a `visitor`, it does not count toward connection limits."""
         connection = HttpConnection(
             stream,
             endpoints,
@@ -203,7 +202,7 @@ class HttpServer:
             del self._connections[connection]
 
     async def serve_tunnel(self, stream: ByteStream, endpoints: Endpoints) -> None:
-        """Serve a connection that came over a link. It is counted, evicted and drained like any other.
+        """Serve a connection tunnelled from another node. It is counted, evicted and drained like any other.
 
         Raises:
             ExhaustedError: The server has no room for it, or is stopping.
@@ -246,7 +245,7 @@ class HttpServer:
             with visitor.scope:
                 try:
                     secured = await self._secure(stream, tls)
-                except OSError:  # the kernel watches no more connections for this user
+                except OSError:  # this user's limit of epoll watches is reached
                     self._admission.turn_away("limit.descriptors")
                     return
                 if secured is not None:
@@ -254,7 +253,7 @@ class HttpServer:
                         endpoints = replace(endpoints, scheme="http")
                     await self.serve_stream(secured, endpoints, visitor=visitor)
         finally:
-            stream.socket.close()  # still open if it gave way in its handshake
+            stream.socket.close()  # still open if it was evicted during the handshake
             self._leave(visitor)
 
     def _counted_address(self, endpoints: Endpoints) -> str:
@@ -269,7 +268,7 @@ class HttpServer:
             self._empty.set()
 
     async def _secure(self, stream: trio.SocketStream, tls: Tls | None) -> ByteStream | None:
-        """The stream itself, or TLS over it; None when the handshake came to nothing."""
+        """Wrap an accepted socket as a `ByteStream`, with TLS if configured. Return None if the handshake fails."""
         if tls is None:
             return SocketByteStream.over(stream) if self.reactor is None else self.reactor.adopt(stream)
         try:
@@ -289,7 +288,7 @@ class HttpServer:
 
 
 def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:
-    """Add to a new connection's endpoints what the settings say about its peer."""
+    """Mark a new connection's endpoints as HTTPS, a trusted proxy or a provider's edge, according to the settings."""
     if endpoints.client is None:
         return endpoints
     peer, gateway = endpoints.client[0], limits.gateway

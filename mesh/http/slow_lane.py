@@ -1,9 +1,9 @@
-"""Whose turn it is, among those who were refused last, ask on and on without waiting, send crumbs, or never speak.
+"""A penalty queue for clients that were recently rejected, pipeline heavily, send tiny chunks or send nothing.
 
-An honest request needs a few turns of the loop. If each of two hundred attackers is served between any two of these, it
-takes two hundred times as long. So whoever cost others their time waits in one queue for all, which moves slowly enough
-to leave them most of it. Nobody is shut out, and a few requests that are welcome lead out of it: behind an attacker's
-address there may stand a household, or a proxy with half the world behind it.
+A normal request needs a few event-loop iterations. If two hundred attackers were served in each, it would take two
+hundred times as long. Expensive clients therefore share one rate-limited queue, which leaves most of the time to the
+others. No address is blocked, and a few successful requests lift the penalty, because an attacker may share an address
+with a household or a large proxy.
 """
 
 from __future__ import annotations
@@ -17,50 +17,55 @@ import trio
 TURN_EVERY_S = 0.004
 
 REFUSED_TURNS = 2
-"""What a refusal counts for: with the connection that ends and the next one it takes more than a millisecond."""
+"""Penalty-queue time slots charged for a rejected request. With the reconnect, it costs over a millisecond."""
 
 COSTLY_TURNS = 10
-"""What it counts for when a body was begun in vain: up to a megabyte was read, or an app was connected to."""
+"""Penalty-queue time slots charged for a wasted body, which costs up to a megabyte of reads or an app connection."""
 
 PAUSE_S = 0.002
 PAUSE_EVERY_BYTES = 48 * 1024
-"""Between the messages of one who is held, and within its bodies: a megabyte in one go takes as long as three requests.
-Not for each read of a body, for a sender that drips would have something ready after every pause, and never lag."""
+"""A penalised client is paused between messages, and each time it has sent this many body bytes.
+
+Reading a megabyte at once takes as long as three requests. Pausing on every read would hide a trickling sender, which
+would have data ready after each pause and never count as slow.
+"""
 
 REMEMBERED_S = 10.0
 ADDRESSES_MAX = 10_000
 
 DEBT, DEBT_MAX = 4, 64
-"""So many requests have to be welcome after one that was not. Among all that come through a proxy that is a moment."""
+"""Successful requests needed to cancel one rejected request, and the cap on that total. A busy proxy recovers fast."""
 
 UNWELCOME = frozenset((400, 401, 403, 408, 411, 413, 414, 429, 431))
-"""A server's own answers to what no client of good will asks again and again."""
+"""Statuses that penalise a client if the server itself sends them. A well-behaved client rarely repeats these
+errors.
+"""
 
 
 @dataclass(slots=True)
 class _Held:
-    """An address that was sent here."""
+    """The penalty of one client address: when it expires, and how many successful requests would lift it."""
 
     until: float = 0.0
     debt: int = 0
 
 
 class SlowLane:
-    """One server's queue; an address has one place in it, however many connections."""
+    """One server's rate-limited penalty queue. An address has one place in it, however many connections it has."""
 
     def __init__(self) -> None:
         self.held: dict[str, _Held] = {}
-        """By address, the oldest first. It is nearly always empty, which is cheap to see."""
-        self._places: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # of addresses that wait
+        """Penalties by client address, oldest first. Almost always empty, so callers test it as a cheap first check."""
+        self._places: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # one lock per waiting address
         self._next = trio.Lock()
         self._next_at = -inf
-        self._next_counts = 1  # for so many turns
+        self._next_counts = 1  # time slots that the next waiter uses up
         self.turns = 0
         self.is_open = False
-        """Nobody waits any more: the server ends."""
+        """Whether throttling is disabled, because the server is shutting down."""
 
     def send(self, address: str, turns: int = REFUSED_TURNS) -> None:
-        """For ten seconds, or until it is out of debt, this address takes its turns here. "" is nobody's."""
+        """Penalise an address for ten seconds, or until it makes enough successful requests. "" is ignored."""
         if address:
             self._next_counts = max(self._next_counts, turns)
             held = self.held.pop(address, None) or _Held()
@@ -71,7 +76,7 @@ class SlowLane:
                 del self.held[next(iter(self.held))]
 
     def redeem(self, address: str) -> None:
-        """A request from there was welcome."""
+        """Reduce an address's penalty after a successful request."""
         held = self.held.get(address)
         if held is not None:
             held.debt -= 1
@@ -79,7 +84,7 @@ class SlowLane:
                 del self.held[address]
 
     def holds(self, address: str) -> bool:
-        """Whether it was sent here, and its time is not over."""
+        """Return whether the address has an unexpired penalty."""
         held = self.held.get(address)
         if held is None:
             return False
@@ -89,14 +94,14 @@ class SlowLane:
         return False
 
     async def pause(self, address: str) -> bool:
-        """Leave a moment to others, if this address is held; returns whether it is."""
+        """Sleep briefly if the address is penalised, and return whether it was."""
         if self.is_open or not self.holds(address):
             return False
         await trio.sleep(PAUSE_S)
         return True
 
     async def take_turn(self, address: str) -> float:
-        """Wait until it is this one's, or until the address is held no longer; returns how many seconds that took."""
+        """Wait for the address's next time slot, or until its penalty ends. Return the seconds waited."""
         began = trio.current_time()
         held = self.held.get(address)
         async with self._places.setdefault(address, trio.Lock()):

@@ -1,4 +1,4 @@
-"""The seam to the bytes below: anything with three methods, and what is known of the other end."""
+"""The `ByteStream` interface under the HTTP engine, its socket and TLS adapters, and I/O helpers with timeouts."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from mesh.http.reactor import TURNS, ReactorStream
 
 
 class ByteStream(Protocol):
-    """A connection: TCP, unix socket, TLS, a tunnel over a mesh link, a pair in memory."""
+    """A bidirectional byte stream: TCP, a Unix socket, TLS, a tunnel between nodes, or an in-memory pair."""
 
     async def send_all(self, data: bytes, /) -> None:
-        """Send everything; returns when it was handed on, so that a slow reader holds the sender back."""
+        """Send all data and wait until the transport accepts it, so that a slow reader causes backpressure."""
 
     async def receive_some(self, max_bytes: int, /) -> bytes:
-        """At least one byte, or b"" when the other side has finished sending."""
+        """Return at least one byte, or b"" at EOF."""
 
     async def aclose(self) -> None:
-        """Close both directions, at once and without a wait."""
+        """Close both directions without waiting for the peer."""
 
 
 def endpoints_of(sock: trio.socket.SocketType, scheme: str) -> Endpoints:
-    """What the kernel knows about an accepted connection.
+    """Return an accepted socket's addresses, or the peer's credentials for a Unix socket.
 
     Raises:
-        OSError: The client is already gone.
+        OSError: The client has already disconnected.
     """
     if sock.family == socket.AF_UNIX:
         raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
@@ -39,14 +39,14 @@ def endpoints_of(sock: trio.socket.SocketType, scheme: str) -> Endpoints:
 
 
 async def finish_sending(stream: ByteStream) -> None:
-    """Tell the other side that nothing follows, where the stream can say so; a no-op where it can't."""
+    """Half-close the stream, if it supports that."""
     send_eof = getattr(stream, "send_eof", None)
     if send_eof is not None:
         await send_eof()
 
 
 class PrefixedStream:
-    """A stream whose first bytes were read already."""
+    """A stream that returns the bytes already read from a connection before it reads more."""
 
     def __init__(self, first: bytes, stream: ByteStream) -> None:
         self._first = first
@@ -69,7 +69,7 @@ class PrefixedStream:
 
 
 class TlsStream:
-    """trio's TLS stream behind the seam: it hands out bytearrays, and leaves the closing word to those who wait."""
+    """Adapts trio's TLS stream to `ByteStream`: reads return bytes, and `send_eof` sends no TLS close_notify."""
 
     def __init__(
         self, stream: trio.SSLStream[trio.SocketStream] | trio.SSLStream[trio.abc.HalfCloseableStream]
@@ -83,7 +83,7 @@ class TlsStream:
         return bytes(await self._stream.receive_some(max_bytes))
 
     async def send_eof(self) -> None:
-        """Of the connection below: else who was refused would see its end only after all of the lingering."""
+        """Half-close the underlying transport, so that a rejected client sees EOF before the lingering close ends."""
         await self._stream.transport_stream.send_eof()
 
     async def aclose(self) -> None:
@@ -91,11 +91,11 @@ class TlsStream:
 
 
 class SocketByteStream:
-    """A connected socket, tried before it is waited for.
+    """A `ByteStream` over a socket that tries each operation before it waits for readiness.
 
-    trio's own stream takes a checkpoint and two context managers an operation, the cancel scope of a deadline as much
-    again; here an operation that the kernel can do at once costs its system call, and only a wait has a scope.
-    So that one eager connection can't keep the others waiting, every `TURNS`th operation lets them run.
+    trio's stream costs a checkpoint and two context managers per operation, and a deadline's cancel scope doubles that.
+    Here an operation that does not block costs only its system call. For fairness, every `TURNS`th operation yields to
+    other tasks.
     """
 
     __slots__ = ("_sock", "_turns")
@@ -107,7 +107,7 @@ class SocketByteStream:
 
     @classmethod
     def over(cls, stream: trio.SocketStream) -> SocketByteStream:
-        """The same connection; the trio stream is of no further use."""
+        """Take over a trio stream's socket. The trio stream becomes unusable."""
         family = stream.socket.family
         return cls(socket.socket(family, socket.SOCK_STREAM, fileno=stream.socket.detach()))
 
@@ -133,17 +133,17 @@ class SocketByteStream:
         await trio.lowlevel.checkpoint()
 
     async def send_at_once(self, data: bytes) -> int:
-        """How much of it the kernel took without a wait."""
+        """Write without blocking and return the number of bytes sent."""
         await self._take_turn()
         return self._send(data)
 
     async def receive_at_once(self, max_bytes: int) -> bytes | None:
-        """What is there already; None when nothing is."""
+        """Read without blocking. Return None if no data is available."""
         await self._take_turn()
         return self._receive(max_bytes)
 
     async def receive_later(self, max_bytes: int) -> bytes:
-        """What comes next, after a look has found nothing."""
+        """Wait until the socket is readable, then read. For use after `receive_at_once` returned None."""
         while True:
             await trio.lowlevel.wait_readable(self._sock)
             piece = self._receive(max_bytes)
@@ -170,7 +170,7 @@ class SocketByteStream:
 
 
 async def receive_until(stream: ByteStream, max_bytes: int, deadline: float) -> bytes | None:
-    """A read with a deadline; None when it has passed."""
+    """Read once from the stream. Return None at the deadline."""
     if isinstance(stream, ReactorStream):
         return await stream.receive_before(max_bytes, deadline)
     read = stream.receive_some
@@ -185,8 +185,10 @@ async def receive_until(stream: ByteStream, max_bytes: int, deadline: float) -> 
 
 
 async def receive_much(stream: ReactorStream, max_bytes: int, deadline: float) -> bytes | None:
-    """What is there; else who waits is woken when all but a byte of it has come, at the end, or in time for what there
-    is by then. Each look at a connection costs more than to copy what has come."""
+    """Return available data, or else wait for `max_bytes` - 1 bytes, EOF or the deadline, and return what arrived.
+
+    Letting data accumulate is faster, because each wake-up costs more than copying the data.
+    """
     if (piece := stream.receive_now(max_bytes)) is not None:
         return piece
     stream.wait_for(max_bytes - 1)
@@ -194,11 +196,11 @@ async def receive_much(stream: ReactorStream, max_bytes: int, deadline: float) -
         piece = await stream.receive_before(max_bytes, deadline)
         return stream.receive_last(max_bytes) if piece is None else piece
     finally:
-        stream.wait_for(1)  # and the system tells if there is something already
+        stream.wait_for(1)  # the kernel raises an event if data is already buffered
 
 
 async def send_within(stream: ByteStream, block: bytes, seconds: float) -> bool:
-    """Send, but wait for no reader longer than this; False when the time was up."""
+    """Send a block. Return False if that takes longer than `seconds`."""
     if isinstance(stream, ReactorStream):
         return await stream.send_before(block, trio.current_time() + seconds)
     if isinstance(stream, SocketByteStream):
@@ -213,16 +215,16 @@ async def send_within(stream: ByteStream, block: bytes, seconds: float) -> bool:
 
 
 BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
-"""What a stream raises when the other side is gone; the tunnels of the mesh raise the same."""
+"""The exceptions that a stream, including a tunnel between nodes, raises when its peer is gone."""
 
 PIECE_BYTES = 64 * 1024
 
 HALF_CLOSED_S = 60.0
-"""For the second side after the first has finished: a tunnel that was given up looks like one that was half closed."""
+"""How long a tunnel stays open after one side's EOF. An abandoned tunnel looks the same as a half-closed one."""
 
 
 async def join_streams(one: ByteStream, other: ByteStream) -> None:
-    """Carry bytes both ways until both sides have finished, until either breaks, or one goes on for too long alone."""
+    """Copy bytes both ways until both sides finish, either breaks, or `HALF_CLOSED_S` passes after the first EOF."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_carry, one, other, nursery.cancel_scope)
         nursery.start_soon(_carry, other, one, nursery.cancel_scope)

@@ -14,7 +14,9 @@ from mesh.http.client_hello import HELLO_BYTES_MAX, ClientHello, HelloReader
 ChooseContext = Callable[[ClientHello], Awaitable[ssl.SSLContext]]
 
 LINGER_S = 1.0
-"""Closing a socket with unread bytes resets the connection, and the client would lose the response."""
+"""How long to discard input before a close. Unread bytes would cause a reset, and the client would lose the
+response.
+"""
 
 NOT_TLS = {
     "title": "this port requires HTTPS",
@@ -25,7 +27,7 @@ NOT_TLS = {
     "code": "protocol.http",
     "kind": "failed",
 }
-"""A problem document, which commands understand. It is sent as plain text, which every browser displays."""
+"""The error for plain HTTP on a TLS port. The CLI parses the JSON; it is sent as text so that browsers display it."""
 
 
 class ReplayedStream(trio.abc.HalfCloseableStream):

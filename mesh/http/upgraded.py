@@ -1,4 +1,4 @@
-"""A relayed connection after its 101: bytes both ways, for as long as both sides take what they are sent."""
+"""Copies bytes between a client and an upstream after a 101 Switching Protocols response."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from mesh.http.streams import BROKEN, ByteStream, finish_sending, send_within
 async def converse(
     client: ByteStream, upstream: ByteStream, *, first: bytes, idle_s: float, client_s: float, upstream_s: float
 ) -> bool:
-    """Carry both directions until both have finished; a side that breaks or stops reading ends both.
+    """Copy bytes both ways until both sides finish, or until either breaks or stops reading.
 
     Args:
-        first: What the upstream has said already.
-        idle_s: For so long nothing may pass either way.
-        client_s: The client's time to take one piece.
-        upstream_s: The upstream's.
+        first: Bytes already received from the upstream.
+        idle_s: The longest time without traffic in either direction.
+        client_s: The timeout of each write to the client.
+        upstream_s: The timeout of each write to the upstream.
 
     Returns:
-        Whether it was ended for `idle_s`.
+        Whether the idle timeout ended the connection.
 
     Raises:
-        StoppedReading: It was the client.
+        StoppedReading: A write to the client timed out.
     """
     both = trio.CancelScope(deadline=trio.current_time() + idle_s)
     stopped: list[ByteStream] = []

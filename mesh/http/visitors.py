@@ -1,4 +1,4 @@
-"""The sender of a request that reached a gateway through a proxy, a provider's edge or an untrusted node. No I/O."""
+"""Finds the original client (the visitor) of a request that came through a proxy, an edge or an untrusted node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.http.proxies import Network, is_within
 from mesh.security.handshake_limits import LOOPBACK, source_of
 
 VISITOR_FIELD = b"x-freecloud-visitor"
-"""The visitor's address, as an untrusted gateway states it. Every relay drops the field from a client's request."""
+"""The header in which an untrusted gateway node reports the client's address. It is stripped from client requests."""
 
 HOPS_MAX = 8
 """Entries of X-Forwarded-For that are examined, from its end."""
@@ -38,8 +38,8 @@ def claimed_address(request: RequestHead) -> str:
 
 
 def counted_address(endpoints: Endpoints) -> str:
-    """Return the address that limits count for. It is "" for proxies and loopback, which speak for many clients."""
-    if endpoints.via is Via.GATEWAY:  # its word counts only for its own requests
+    """Return the key for per-address limits. It is "" (exempt) for proxies and loopback, which serve many clients."""
+    if endpoints.via is Via.GATEWAY:  # an untrusted node's claim must affect only the requests that it forwards
         return f"{source_of(endpoints.visitor)} via {endpoints.gateway}"
     is_direct = endpoints.client is not None and not endpoints.is_proxy and endpoints.via is None
     address = source_of(endpoints.client[0] if endpoints.client is not None and is_direct else endpoints.visitor)
@@ -58,7 +58,7 @@ def _hops(request: RequestHead) -> tuple[bytes, ...]:
 
 @lru_cache(maxsize=256)
 def _resolve(endpoints: Endpoints, hops: tuple[bytes, ...], proxies: tuple[Network, ...], scheme: bytes) -> Endpoints:
-    """Walk back through the hops until one is not a proxy."""
+    """Return the endpoints with the client set to the last X-Forwarded-For hop that is not a proxy."""
     if scheme in (b"http", b"https"):
         endpoints = replace(endpoints, scheme=scheme.decode())
     visitor = ""
@@ -72,7 +72,7 @@ def _resolve(endpoints: Endpoints, hops: tuple[bytes, ...], proxies: tuple[Netwo
 
 
 def _address(hop: bytes) -> str:
-    """Return the IP address in one entry, which may have a port; "" if it has none."""
+    """Return the IP address of one X-Forwarded-For entry without its port, or "" if the entry is invalid."""
     text = hop.decode("latin-1")
     if found := _WITH_PORT.fullmatch(text):
         text = found[1] or found[2] or ""

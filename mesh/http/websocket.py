@@ -1,5 +1,7 @@
-"""Serving an ASGI application over a WebSocket: one task reads and answers what the protocol owes, the application's
-task sends; between them stands a queue with a bound, so that a client is held back by an application that is slow.
+"""Serves an ASGI application over a WebSocket.
+
+One task reads frames and replies to pings and closes, while the application's task sends. A bounded queue between them
+lets a slow application apply backpressure to the client.
 
 Source: ASGI 3.0, WebSocket 2.4, with its denial response; RFC 6455.
 """
@@ -32,7 +34,7 @@ READ_BYTES = 64 * 1024
 
 
 async def serve_websocket(exchange: Exchange, application: Application, scope: MutableMapping[str, Any]) -> None:
-    """Answer one upgrade request: refuse a wrong handshake, else let the application decide, then converse."""
+    """Handle a WebSocket upgrade request: reject an invalid handshake, otherwise run the ASGI application on it."""
     if await refused_handshake(exchange):
         return
     del scope["method"]
@@ -44,7 +46,7 @@ async def serve_websocket(exchange: Exchange, application: Application, scope: M
 
 
 class _Conversation:
-    """One application's WebSocket, from `websocket.connect` to its end."""
+    """One ASGI WebSocket session, from `websocket.connect` until it closes."""
 
     def __init__(self, exchange: Exchange) -> None:
         limits = exchange.limits
@@ -69,7 +71,7 @@ class _Conversation:
             nursery.start_soon(self._read)
             try:
                 await application(scope, self._receive, self._send)
-            except Exception as error:  # the edge of the application; told below, by the connection
+            except Exception as error:  # raised again below, for the connection to report
                 failure = error
             await self._part(1000 if failure is None else 1011)
             nursery.cancel_scope.cancel()
@@ -80,7 +82,7 @@ class _Conversation:
             raise failure
 
     async def _part(self, code: int) -> None:
-        """After the application: refuse what it left open, or close and wait a moment for the other side's close."""
+        """Clean up after the application returns: reject a pending handshake, or close and briefly await the reply."""
         exchange = self._exchange
         if self._stream is None:
             if not exchange.started and code == 1000:
@@ -165,7 +167,7 @@ class _Conversation:
             await exchange.finish(body)
 
     async def _read(self) -> None:
-        """Read until the conversation is over, at most a queue ahead of the application."""
+        """Read messages into the application's queue until the WebSocket closes. Pause while the queue is full."""
         await self._accepted.wait()
         assert self._stream is not None
         try:
@@ -179,7 +181,7 @@ class _Conversation:
                     self._machine.receive(await self._next_piece(self._stream))
                 self._enqueue(self._machine.take_received())
                 if self._machine.has_failed:
-                    await self._exchange.pause()  # ending it costs as much as beginning it did
+                    await self._exchange.pause()  # closing a WebSocket costs as much as opening it
                 await self._transmit(self._machine.take_outgoing())
             if not self._machine.may_send:  # after both closes; a client that only stopped sending may still read
                 async with self._sending:
@@ -190,7 +192,7 @@ class _Conversation:
         self._over.set()
 
     async def _next_piece(self, stream: ByteStream) -> bytes:
-        """One read; a client that says nothing is pinged, and is gone when it doesn't answer that either."""
+        """Read once. Ping an idle client, and raise `PeerGone` if it stays silent."""
         for _ in range(2):
             with trio.move_on_after(self._limits.websocket_ping_s):
                 return await stream.receive_some(READ_BYTES)
@@ -221,7 +223,7 @@ class _Conversation:
         assert self._stream is not None
         async with self._sending:
             if self._stopped_reading:
-                raise StoppedReading  # half a frame may have left, and the close would be waited for as long again
+                raise StoppedReading  # half a frame may have been sent, and a close frame would time out too
             try:
                 await send_bounded(self._stream, (block,), self._limits)
             except StoppedReading:

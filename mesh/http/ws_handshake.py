@@ -1,4 +1,4 @@
-"""How a WebSocket is opened (RFC 6455 section 4), strictly. Apart from its frames, whose library few nodes need."""
+"""The WebSocket opening handshake (RFC 6455 section 4). Separate from framing, so few nodes need to import wsproto."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from mesh.http.exchange import Exchange
 
 NO_UPGRADE = "protocol.no-upgrade"
-"""The code of a gateway's response to a link request that arrived without the upgrade headers."""
+"""The error code that a gateway returns when a node's WebSocket request arrives without its upgrade headers."""
 
 _GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
 def handshake_fault(request: RequestHead) -> str:
-    """What is wrong with an opening handshake, or "" (RFC 6455 4.2.1)."""
+    """Return why a WebSocket opening handshake is invalid, or "" if it is valid (RFC 6455 4.2.1)."""
     versions = [value for name, value in request.headers if name == b"sec-websocket-version"]
     keys = [value for name, value in request.headers if name == b"sec-websocket-key"]
     if request.method != "GET" or request.framing is not Framing.NONE:
@@ -33,13 +33,13 @@ def handshake_fault(request: RequestHead) -> str:
 
 
 def subprotocols(request: RequestHead) -> list[str]:
-    """What the client offers, in its order and its case."""
+    """Return the WebSocket subprotocols that the client offers, preserving order and case."""
     offers = [value for name, value in request.headers if name == b"sec-websocket-protocol"]
     return [name for value in offers for part in value.split(b",") if (name := part.strip().decode("latin-1"))]
 
 
 def accept_headers(request: RequestHead) -> Headers:
-    """The fields of the 101 answer, without subprotocol and without any extension."""
+    """Return the headers of the 101 response, without a subprotocol or extensions."""
     return [
         (b"upgrade", b"websocket"),
         (b"connection", b"Upgrade"),
@@ -53,12 +53,12 @@ def accept_value(key: bytes) -> bytes:
 
 
 def asks_for_websocket(request: RequestHead) -> bool:
-    """Does this request want to become a WebSocket, rightly or wrongly?"""
+    """Return whether the request asks for a WebSocket upgrade, even if its handshake is invalid."""
     return request.upgrade == b"websocket" and b"upgrade" in tokens_of(request.headers, b"connection")
 
 
 async def refused_handshake(exchange: Exchange) -> bool:
-    """Refuse a request that wants to become a WebSocket in the wrong way; False for any other."""
+    """Respond with 400 if the request is an invalid WebSocket handshake, and return whether it was."""
     if not asks_for_websocket(exchange.request) or not (fault := handshake_fault(exchange.request)):
         return False
     headers, body = problem(400, fault, code="protocol.websocket")

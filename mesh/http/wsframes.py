@@ -1,8 +1,8 @@
-"""WebSocket (RFC 6455) as a machine over wsproto: bytes in, whole messages and bytes to send out. A server's side.
+"""The server side of WebSocket (RFC 6455), as an I/O-free state machine on top of wsproto.
 
-wsproto frames and checks; added here are the size of a message (judged by a frame's header, before memory is taken for
-its payload) and the answers that a protocol owes by itself: pong, close.
-Absent: compression (it makes one byte into a thousand) and every other extension.
+wsproto does the framing and validation. This module adds pong and close replies, and a message size limit that is
+checked from the frame header, before the payload is buffered. No extension is supported; compression would let one byte
+expand to a thousand.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from mesh.dataclass import dataclass
 
 SMALL_BYTES = 4096
 SMALL_FRAMES_A_TURN = 16
-"""A frame of six bytes costs some 25 µs, and one read may bring ten thousand."""
+"""Small frames parsed before each wait in the penalty queue. One costs 25 µs, and a read may hold ten thousand."""
 
 ABNORMAL = 1006
-"""What an application is told when the connection ended without a close frame; never on the wire."""
+"""The close code that an application gets if the connection ends without a close frame. Never sent on the wire."""
 
 
 @dataclass(frozen=True, slots=True)
 class Closed:
-    """The conversation's end as the other side told it."""
+    """The event that ends a WebSocket, with its close code and reason."""
 
     code: int
     reason: str
@@ -36,10 +36,10 @@ Received = str | bytes | Closed
 
 
 class WebSocketMachine:
-    """One conversation after its handshake.
+    """The I/O-free protocol state of one WebSocket after its handshake.
 
     Args:
-        message_bytes_max: A message of more ends it with 1009, as does a frame that announces more.
+        message_bytes_max: A larger message, or a frame that announces more, closes the WebSocket with code 1009.
     """
 
     def __init__(self, message_bytes_max: int) -> None:
@@ -51,14 +51,14 @@ class WebSocketMachine:
         self._received: list[Received] = []
         self._over = False
         self.has_failed = False
-        """The other side broke the protocol, or a limit."""
+        """Whether the peer violated the protocol or exceeded a limit."""
         self._small_frames = 0
         self.wants_turn = False
-        """It has stopped after many small frames, and has more to say after `go_on`."""
+        """Whether parsing has paused after many small frames, to let other connections run. `go_on` resumes it."""
 
     @property
     def over(self) -> bool:
-        """Nothing of the other side is listened to any more: it closed, or it broke the protocol."""
+        """Whether further input is ignored, because the peer closed or violated the protocol."""
         return self._over
 
     @property
@@ -66,7 +66,7 @@ class WebSocketMachine:
         return self._frames.state is ConnectionState.OPEN
 
     def receive(self, piece: bytes) -> None:
-        """Feed what came; b"" when the connection ended. What it means is in `take_received` and `take_outgoing`."""
+        """Parse received bytes; b"" means EOF. Collect the results with `take_received` and `take_outgoing`."""
         if self._over:
             return
         if not piece:
@@ -77,7 +77,7 @@ class WebSocketMachine:
             self._take_events()
 
     def go_on(self) -> None:
-        """Others have had their turn."""
+        """Resume parsing after the pause that many small frames caused."""
         self.wants_turn = False
         if not self._over:
             self._take_events()
@@ -92,27 +92,27 @@ class WebSocketMachine:
                 case CloseConnection():
                     self._take_close(event)
                 case _:
-                    pass  # a pong has done its work by coming
+                    pass  # a pong needs no handling
             if self.over:
                 return
             is_small = not isinstance(event, TextMessage | BytesMessage) or len(event.data) < SMALL_BYTES
-            self._small_frames += is_small and place > 0  # one alone is what a slow sender's read brings
+            self._small_frames += is_small and place > 0  # one small frame per read is normal for a slow sender
             if self._small_frames >= SMALL_FRAMES_A_TURN:
                 self._small_frames, self.wants_turn = 0, True
                 return
 
     def take_received(self) -> list[Received]:
-        """The messages since the last call, in order; a `Closed` is the last of all."""
+        """Return the messages received since the last call, in order. Nothing follows a `Closed`."""
         received, self._received = self._received, []
         return received
 
     def take_outgoing(self) -> bytes:
-        """What is owed to the other side."""
+        """Return and clear the pending pong and close frames."""
         outgoing, self._outgoing = bytes(self._outgoing), bytearray()
         return outgoing
 
     def message(self, content: str | bytes) -> bytes:
-        """A message's frames."""
+        """Encode a text or binary message as WebSocket frames."""
         assert self.may_send, "a closed conversation takes no message"
         return bytes(self._frames.send(TextMessage(content) if isinstance(content, str) else BytesMessage(content)))
 
@@ -120,7 +120,7 @@ class WebSocketMachine:
         return bytes(self._frames.send(Ping(b"")))
 
     def close(self, code: int, reason: str = "") -> bytes:
-        """A close frame, b"" when one was sent before."""
+        """Return a close frame, or b"" if one was already sent."""
         if not self.may_send:
             return b""
         return bytes(self._frames.send(CloseConnection(code, reason)))
@@ -139,7 +139,7 @@ class WebSocketMachine:
             self._parts, self._parts_bytes = [], 0
 
     def _take_close(self, event: CloseConnection) -> None:
-        if self._frames.state is ConnectionState.OPEN:  # not a close frame: wsproto's word for a broken protocol
+        if self._frames.state is ConnectionState.OPEN:  # not a close frame: wsproto reports protocol errors this way
             self._fail(event.code, event.reason or "")
             return
         if self._frames.state is ConnectionState.REMOTE_CLOSING:
@@ -159,9 +159,9 @@ class WebSocketMachine:
 
 
 class _SizeGuard(Extension):
-    """Judges a frame by its header: 2^40 bytes announced are refused before one of them comes.
+    """Rejects an oversized WebSocket frame from its header, before the payload arrives.
 
-    An extension to wsproto alone; it is never negotiated and uses no reserved bit.
+    It hooks into wsproto as an extension, but is never negotiated and uses no reserved bit.
     """
 
     name = "size-guard"

@@ -1,4 +1,4 @@
-"""Connections as they come in by listeners, whatever may go wrong with one of them."""
+"""Accept loops for listening sockets, which survive per-connection errors and resource exhaustion."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import trio
 
 OUT_OF_RESOURCES = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM))
 ACCEPT_RETRY_S = 0.1
-"""Nothing signals that descriptors are free again; trio's own server waits as long."""
+"""The delay before retrying accept(2) when descriptors run out, as in trio. No event signals that some are free."""
 
 CONNECTION_ERRORS = frozenset(
     getattr(errno, name)
@@ -21,32 +21,38 @@ CONNECTION_ERRORS = frozenset(
     )
     if hasattr(errno, name)
 )
-"""What accept(2) tells of one connection that is already gone; the next is another one."""
+"""Errors of accept(2) that concern only one failed connection, so that the listener can continue."""
 
 IN_A_ROW, REST_S = 8, 0.003
-"""A flood leaves most of the time to others, and a full queue of the kernel's is still gone through in two seconds."""
+"""Connections accepted per burst, and the pause between bursts.
+
+A flood then leaves most CPU time to other tasks, and a full accept queue still drains in two seconds.
+"""
 
 SHED_IN_A_ROW = 64
-"""They cost three system calls each; with a turn of a busy loop for each, the queue would never get shorter."""
+"""Connections shed without yielding, at three system calls each. Yielding for each would never drain the queue."""
 
 T = TypeVar("T")
 Admit = Callable[[trio.SocketListener, trio.SocketStream], None]
 
 
 class Shedder(Protocol):
-    """Judges those who come out of one listener's queue."""
+    """A load-shedding policy for the connections accepted from one listener."""
 
     def sheds(self, sock: socket.socket) -> bool:
-        """Whether this one is closed unread."""
+        """Return whether to close this connection unread."""
 
     def caught_up(self) -> None:
-        """Nobody waits in the queue."""
+        """Record that the accept queue is empty."""
 
 
 async def accept_all(
     listeners: Sequence[trio.SocketListener], admit: Admit, shedder: Callable[[], Shedder | None] = lambda: None
 ) -> None:
-    """Hand on every connection until cancelled, but those that are shed; `shedder` is called for each listener.
+    """Pass each accepted connection that is not shed to `admit`, until cancelled.
+
+    Args:
+        shedder: Creates the load-shedding policy for each listener.
 
     Raises:
         OSError: A listener itself is broken.
@@ -57,7 +63,7 @@ async def accept_all(
 
 
 async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder | None) -> None:
-    plain = socket.socket(fileno=listener.socket.fileno())  # borrowed: trio's own takes a turn for each
+    plain = socket.socket(fileno=listener.socket.fileno())  # borrowed, because trio's accept yields on every call
     try:
         plain.setblocking(False)
         while True:
@@ -75,9 +81,9 @@ async def _accept(listener: trio.SocketListener, admit: Admit, shedder: Shedder 
 async def accept_chosen(
     listener: trio.SocketListener, choose: Callable[[str], T | None], admit: Callable[[trio.socket.SocketType, T], None]
 ) -> None:
-    """Hand on the connections that are chosen by their address, until cancelled; the listener is closed at the end.
+    """Pass connections whose address `choose` accepts to `admit`, until cancelled. Close the listener at the end.
 
-    The others cost two system calls: no task, and no turn of the loop.
+    A rejected connection costs two system calls, and no task or event-loop iteration.
 
     Raises:
         OSError: The listener itself is broken.
@@ -103,7 +109,7 @@ async def _next(listener: socket.socket, shedder: Shedder | None = None) -> tupl
             if shedder is not None:
                 shedder.caught_up()
             await trio.lowlevel.wait_readable(listener)
-            # Woken and cancelled in one turn: the connection stays in the queue, for whoever has the listener next.
+            # If woken and cancelled in the same iteration, leave the connection queued for the listener's next owner.
             await trio.lowlevel.checkpoint_if_cancelled()
         except OSError as error:
             if error.errno not in OUT_OF_RESOURCES | CONNECTION_ERRORS:

@@ -1,8 +1,7 @@
-"""What the C library's allocator keeps for itself, and how a small daemon gets it back.
+"""Tunes glibc's malloc and returns freed memory to the system, to keep the daemon small.
 
-glibc opens an arena for every few threads, and returns little of what was freed in the middle of one. Both is right for
-programs that are busy all the time; a node is quiet for most of it. Another C library has neither habit, nor these
-functions.
+glibc creates an arena for every few threads and rarely releases memory freed in the middle of one. That suits busy
+programs, but a node is mostly idle. With a C library that lacks these functions, the calls are skipped.
 """
 
 from __future__ import annotations
@@ -15,23 +14,22 @@ from collections.abc import Callable
 from typing import Any
 
 ARENA_MAX, MMAP_THRESHOLD, TRIM_THRESHOLD = -8, -3, -1
-"""M_ARENA_MAX of malloc.h, and so on."""
+"""The `mallopt` parameters M_ARENA_MAX, M_MMAP_THRESHOLD and M_TRIM_THRESHOLD from malloc.h."""
 
 LARGE_BYTES = 4 * 1024 * 1024
-"""What is smaller comes out of the heap: to be given a new MiB for each piece of a file costs a millisecond."""
+"""The mmap threshold. File chunks stay below it, because mapping a new MiB for each costs a millisecond."""
 
 FREE_BYTES_MAX = 16 * 1024 * 1024
-"""At the heap's end, until `give_back`. By itself glibc keeps two pieces there, and asks for more again and again."""
+"""Free memory that malloc may keep at the top of the heap. glibc's default would shrink and regrow the heap often."""
 
 GROWN_BYTES = 512 * 1024
-"""Less than this is not worth the look through the heap."""
+"""The minimum growth in resident memory that justifies trimming the heap."""
 
 QUIET_SHARE = 0.03
-"""Of a core: who takes more is busy, and would want the memory again at once."""
+"""The share of one core below which the process counts as idle. A busy process would need trimmed memory again soon."""
 
 BUSY_S = 60.0
-"""Who is never quiet gives back all the same, this often: it takes two milliseconds, and what a busy hour leaves free
-between what is used would add up to megabytes."""
+"""How often the heap is trimmed if the process is never idle. It takes 2 ms; an hour's fragmentation is megabytes."""
 
 
 _new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
@@ -40,16 +38,16 @@ _new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_s
 
 
 def unfilled(size_bytes: int) -> bytearray:
-    """So much memory with anything in it, secrets included: for who fills all of it, or shows it to nobody.
+    """Return an uninitialised bytearray. It may hold old secrets, so overwrite all of it before exposing it.
 
-    To clear a MiB that no cache holds takes a third as long as to decrypt it, and nobody else has Python's lock then.
+    Zeroing an uncached MiB takes a third as long as decrypting it, and holds the GIL.
     """
     made: bytearray = _new_bytearray(None, size_bytes)
     return made
 
 
 def use_one_arena() -> None:
-    """Threads that hold Python's lock one after the other need no heap for each; to be called before there are any."""
+    """Set malloc's thresholds and limit it to one arena, which suffices under the GIL. Call before starting threads."""
     if (adjust := _function("mallopt")) is not None:
         adjust(ARENA_MAX, 1)
         adjust(MMAP_THRESHOLD, LARGE_BYTES)
@@ -57,16 +55,16 @@ def use_one_arena() -> None:
 
 
 def memory_in_use() -> int:
-    """Bytes of this process that are in memory."""
+    """Return the resident set size of this process in bytes."""
     with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 (on the way of requests)
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
 def give_back() -> None:
-    """What was freed goes back to the system, and first what only holds on to itself.
+    """Collect reference cycles, then return free heap memory to the system.
 
-    A link that is over is such a thing, with all that its encryption took. Python looks for those when there are a
-    quarter more objects than the last time: in a quiet mesh that comes and goes, megabytes would wait for it.
+    A closed link to another node is such a cycle, and holds its TLS buffers. Python runs a full collection only after
+    the object count grows by a quarter, so an idle node would otherwise keep megabytes of them.
     """
     gc.collect()
     if (trim := _function("malloc_trim")) is not None:
@@ -78,12 +76,12 @@ def _function(name: str) -> Any:
 
 
 class Tidier:
-    """Gives back what a busy time has left behind: when it is over, and now and then while it lasts.
+    """Trims the heap after a busy period, and periodically during a long one.
 
     Args:
-        memory: Bytes in use by this process.
-        cpu_s: Processor time of this process.
-        give_back: Does it.
+        memory: Returns the bytes that this process uses.
+        cpu_s: Returns the CPU time of this process.
+        give_back: Trims the heap.
     """
 
     def __init__(
@@ -93,15 +91,15 @@ class Tidier:
         give_back: Callable[[], None] = give_back,
     ) -> None:
         self._memory, self._cpu_s, self._give_back = memory, cpu_s, give_back
-        self._kept = 0  # what was in use when everything else had been given back
+        self._kept = 0  # bytes in use after the last trim
         self._spent_s = cpu_s()
-        self._busy_s = 0.0  # since the last look in a quiet time, or since memory was given back
+        self._busy_s = 0.0  # time since the last idle check or trim
 
     def look(self, elapsed_s: float) -> None:
-        """To be called now and then.
+        """Trim the heap if memory has grown and the process is idle or has been busy for long. Call periodically.
 
         Args:
-            elapsed_s: Since the last look.
+            elapsed_s: The time since the previous call.
         """
         before_s, self._spent_s = self._spent_s, self._cpu_s()
         is_quiet = self._spent_s - before_s < QUIET_SHARE * elapsed_s

@@ -1,8 +1,8 @@
-"""What is done once for all that arrived together, before the loop turns.
+"""Coalesces the follow-up work of messages that arrive together.
 
-One read of a link may bring a vote, or sixty-four calls. Each of them only notes what has to be done about it: that a
-group is to be looked at, that a link has something to send. It is done when the last of them was taken: once, and with
-no turn of the loop in between, which costs more than most of what it would be for.
+One read from a link may hold a single vote or sixty-four RPCs. Each handler only registers its follow-up, such as
+stepping a Raft group or flushing a link. Each follow-up runs once after the last message, without an event-loop
+iteration in between, which would usually cost more than the work.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from types import TracebackType
 
 
 class Batch:
-    """`with batch: …` around whatever takes an arrival; nothing in it waits."""
+    """A context manager that defers and deduplicates callbacks until the block ends. The block must not await."""
 
     def __init__(self) -> None:
         self._depth = 0
         self._due: dict[Callable[[], None], None] = {}
 
     def later(self, do: Callable[[], None]) -> bool:
-        """Have this done at the end of the batch, once; False outside of one: then it is the caller's to do.
+        """Schedule `do` to run once at the end of the batch. Outside a batch, return False: the caller must run it.
 
         Args:
-            do: It raises nothing, and may ask for more to be done.
+            do: Must not raise. It may schedule further callbacks.
         """
         if self._depth:
             self._due[do] = None
@@ -30,7 +30,7 @@ class Batch:
         return False
 
     def last(self, do: Callable[[], None]) -> None:
-        """Do this behind all that waits for the end of the batch; outside of one at once."""
+        """Run `do` at the end of the batch, after the callbacks already scheduled. Outside a batch, run it now."""
         if self._depth:
             self._due[do] = None
         else:

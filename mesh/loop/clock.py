@@ -1,12 +1,11 @@
-"""The clock of a node's loop: trio waits by it, and it wakes those who sleep.
+"""A node's trio clock, with cheap timers that share wake-ups.
 
-An idle processor has forgotten everything, and each wake-up costs many times what it is for. So whoever need not be
-punctual gets up when the loop turns anyway, for a heartbeat at the latest. And sleepers are put back on the loop's
-queue directly: a cancel scope, made, expired, delivered and closed, costs half as much again as all the rest.
+Waking an idle CPU with cold caches costs many times the work that it wakes for. Timers with slack therefore fire when
+the event loop runs anyway, at the latest for a heartbeat. Sleeping tasks are rescheduled directly, because a cancel
+scope would add half to the cost.
 
-The time in which the machine sleeps counts (Linux's CLOCK_MONOTONIC stands still there): whoever waited for something
-when a laptop was closed finds in the morning that his time is over, as if the daemon had been stopped. A change of the
-ledger would otherwise be proposed once more, hours after its caller has given up.
+Unlike CLOCK_MONOTONIC, this clock advances during system suspend, so deadlines expire as if the daemon had been
+stopped. Otherwise a resumed laptop could propose a change to the cluster state again, hours after its caller gave up.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ boottime = partial(time.clock_gettime, BOOTTIME)
 
 @dataclass(slots=True, eq=False)
 class Alarm:
-    """When to call somebody: from `due` on if the loop is awake, at `latest` in any case."""
+    """A timer with slack: `ring` is called from `due` on if the event loop is awake, and by `latest` in any case."""
 
     ring: Callable[[], None]
     due: float = inf
@@ -37,26 +36,26 @@ class Alarm:
 
 
 class NodeClock(trio.abc.Clock, trio.abc.Instrument):
-    """Give it to `trio.run` as both `clock` and one of the `instruments`; see `run`."""
+    """A trio clock that also fires alarms and polls busy sockets. `run` installs it as both clock and instrument."""
 
     def __init__(self, read: Callable[[], float] = boottime) -> None:
         self._read = read
-        self._offset = random.uniform(10_000, 1_000_000)  # as trio's own: these times mean nothing elsewhere
+        self._offset = random.uniform(10_000, 1_000_000)  # as in trio, so that it is not mixed with other clocks
         self._set: dict[Alarm, None] = {}
-        self._first_due = inf  # no alarm is due before
-        self._first_latest = inf  # when the first has to ring
-        self._is_first_known = True  # not when it was moved or is gone: then it is looked up before the loop sleeps
+        self._first_due = inf  # a lower bound on every alarm's `due`
+        self._first_latest = inf  # the earliest `latest` of any alarm
+        self._is_first_known = True  # False if `_first_latest` must be recomputed before the loop sleeps
         self._failure: BaseException | None = None
         self.arrivals: Arrivals | None = None
-        """What is read without a turn of the loop; None where that can't be."""
-        self._has_looked = False  # for arrivals, since the loop turned last
+        """The poller that reads busy sockets without trio's scheduler, or None if it is unavailable."""
+        self._has_looked = False  # whether the poller has run since the last iteration
         self.turns = 0
-        """Of the loop: while this stays the same, nothing that has arrived meanwhile was looked at."""
+        """The count of event-loop iterations. While it is unchanged, no new input has been processed."""
 
-    # --- what sleepers ask ------------------------------------------------------------------------------------
+    # --- alarms -------------------------------------------------------------------------------------------------
 
     def set(self, alarm: Alarm, due: float, latest: float) -> None:
-        """Have it ring then, once; an alarm that is set already is moved."""
+        """Schedule the alarm to fire once between `due` and `latest`, replacing its previous schedule."""
         self._forget_first(alarm)
         alarm.due, alarm.latest = due, latest
         self._set[alarm] = None
@@ -64,7 +63,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         self._first_latest = min(self._first_latest, latest)
 
     def unset(self, alarm: Alarm) -> None:
-        """It is not wanted any more."""
+        """Cancel the alarm."""
         self._forget_first(alarm)
         self._set.pop(alarm, None)
 
@@ -72,7 +71,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         if alarm.latest == self._first_latest:
             self._is_first_known = False
 
-    # --- what trio asks ---------------------------------------------------------------------------------------
+    # --- called by trio -----------------------------------------------------------------------------------------
 
     def start_clock(self) -> None:
         self.arrivals = arrivals_of_this_loop()
@@ -85,7 +84,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         return self._read() + self._offset
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Seconds until the loop has to turn, asked when nothing is to be done. What arrives is taken meanwhile."""
+        """Poll sockets directly while trio is idle, then return how many more seconds trio may sleep."""
         if self._failure is not None:
             raise self._failure
         arrivals = self.arrivals
@@ -103,13 +102,13 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         return min(deadline, self._first_latest) - self.current_time()
 
     def after_io_wait(self, timeout: float) -> None:
-        """The loop turns: let everybody get up whose time has come."""
+        """Poll sockets and fire the alarms that are due. trio calls this once per event-loop iteration."""
         self.turns += 1
         try:
             if self.arrivals is not None and self.arrivals.trio_waits_for_idleness:
                 self.arrivals.settle()
             elif self.arrivals is not None and not self._has_looked:
-                self.arrivals.wait(0.0)  # tasks that are always ready must not keep them waiting
+                self.arrivals.wait(0.0)  # always-runnable tasks must not starve the polled sockets
             self._has_looked = False
             now = self.current_time()
             if now < self._first_due:
@@ -119,18 +118,18 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
                 alarm.ring()
             self._first_due = min([alarm.due for alarm in self._set], default=inf)
         except BaseException as error:
-            # trio would go on without this clock's alarms, and the node would live and do nothing.
+            # trio would disable this instrument and continue, leaving the node alive but without timers.
             self._failure = error
             raise
 
 
 def reader() -> Callable[[], float]:
-    """`trio.current_time` of this loop for who asks all the time: the way to the clock costs twice what it does."""
+    """Return a faster `trio.current_time` for hot paths. Looking up the clock costs twice as much as reading it."""
     return trio.lowlevel.current_clock().current_time
 
 
 async def whenever_readable(descriptor: int, take: Callable[[], bool]) -> None:
-    """`Arrivals.each` where this loop has that; elsewhere the same, with a turn of the loop for each call."""
+    """Call `take` whenever the descriptor is readable, until it returns False. Bypass trio's scheduler if possible."""
     clock = trio.lowlevel.current_clock()
     if isinstance(clock, NodeClock) and clock.arrivals is not None:
         await clock.arrivals.each(descriptor, take)
@@ -142,6 +141,6 @@ async def whenever_readable(descriptor: int, take: Callable[[], bool]) -> None:
 
 
 def run(main: Callable[..., Awaitable[Any]], *arguments: object) -> Any:
-    """`trio.run` by a clock of this kind."""
+    """Call `trio.run` with a `NodeClock`."""
     clock = NodeClock()
     return trio.run(main, *arguments, clock=clock, instruments=[clock])

@@ -1,7 +1,7 @@
-"""The file descriptors of this process: outsiders' connections never take the last ones.
+"""Reserves the process's last file descriptors, so that client connections cannot exhaust them.
 
-The mesh and the ledger go on opening files and links while the edge is flooded. A new descriptor is the lowest that is
-free (POSIX), so the number of a connection that was just taken tells whether the kept ones have been reached.
+The node must still open files and links to other nodes during a connection flood. POSIX allocates the lowest free
+descriptor, so a new connection's descriptor number shows whether the reserve has been reached.
 """
 
 from __future__ import annotations
@@ -9,14 +9,14 @@ from __future__ import annotations
 import resource
 
 KEPT = 64
-"""For links, the log, and whatever a node does for itself (limits page)."""
+"""File descriptors reserved for links between nodes, the log and the node's other internal work."""
 
 WANTED = 32 * 1024
-"""Two for each of ten thousand connections, and room to spare."""
+"""The desired limit of open files: two for each of ten thousand connections, plus headroom."""
 
 
 def raise_limit() -> None:
-    """Take what the system allows anyway; many shells and service managers hand over 1,024."""
+    """Raise the soft limit of open files, often only 1,024, as far toward `WANTED` as the hard limit allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED if hard == resource.RLIM_INFINITY else min(WANTED, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -24,6 +24,6 @@ def raise_limit() -> None:
 
 
 def is_for_outsiders(descriptor: int, kept: int = KEPT) -> bool:
-    """Whether a connection with this descriptor leaves the last so many alone."""
+    """Return whether a client connection may use this descriptor, because it is below the `kept` reserved ones."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return soft == resource.RLIM_INFINITY or descriptor < soft - kept

@@ -1,4 +1,4 @@
-"""The trio loops that drive machines: wait for a deadline or an input, feed, carry out."""
+"""The trio loop that drives an I/O-free state machine: wait for a deadline or an input, then perform the output."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ OutputT = TypeVar("OutputT")
 
 
 class Driver(Generic[OutputT]):
-    """Wakes a machine at its deadlines and whenever an input was fed to it.
+    """Runs an I/O-free state machine at its deadlines and after each input.
 
-    Whoever feeds an input to the machine calls `wake()` or `look()` afterwards; all feeding happens in the trio
-    thread, so the machine needs no lock.
+    Call `wake()` or `look()` after feeding the machine an input. All inputs come from the trio thread, so the machine
+    needs no lock.
 
     Args:
-        machine: The machine to drive.
-        perform: Carries out one output. It decides nothing, and starts a task for what takes time.
-        patient: Whether its far deadlines are none to the moment; see `mesh.loop.sleep`.
+        machine: The state machine to drive.
+        perform: Carries out one output. It makes no decisions, and starts a task for slow work.
+        patient: Whether distant deadlines may fire slightly late to save wake-ups; see `mesh.loop.sleep`.
     """
 
     def __init__(self, machine: Machine[OutputT], perform: Callable[[OutputT], None], *, patient: bool = False) -> None:
@@ -31,11 +31,11 @@ class Driver(Generic[OutputT]):
         self._sleep = Sleep(patient=patient)
 
     def wake(self) -> None:
-        """Have the loop look at the machine again, together with all that is fed to it before the loop's turn."""
+        """Wake the driver's task, which handles all inputs fed to the state machine by then as one batch."""
         self._sleep.wake()
 
     def look(self) -> None:
-        """Do what the loop would do, without waking it: for inputs that come one by one, all day long."""
+        """Step the state machine inline, without waking the driver's task. For frequent inputs that arrive singly."""
         if self._sleep.is_sound:
             self._look()
             self._sleep.move(self._machine.next_deadline())
@@ -43,7 +43,7 @@ class Driver(Generic[OutputT]):
             self._sleep.wake()
 
     def hurry(self) -> None:
-        """`look` for an input that somebody waits for: what is due by the clock is left to the loop."""
+        """Perform the state machine's output inline, for low latency. Due timers are left to the driver's task."""
         if self._sleep.is_sound:
             self._perform(self._machine.take_output())
             self._sleep.shorten(self._machine.next_deadline())
@@ -51,7 +51,7 @@ class Driver(Generic[OutputT]):
             self._sleep.wake()
 
     async def run(self) -> None:
-        """Drive for ever; ends only by cancellation or by an error from `perform`."""
+        """Drive the state machine until cancelled or until `perform` raises."""
         while True:
             await self._sleep.until(self._machine.next_deadline())
             self._look()

@@ -1,4 +1,4 @@
-"""An answer that one task waits for and another gives."""
+"""A one-shot future."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ AnswerT = TypeVar("AnswerT")
 
 
 class Waiting(Generic[AnswerT]):
-    """Given once; a second answer is a late one and changes nothing. Waiting has the deadline of its caller's scope."""
+    """A one-shot future. Only the first result counts. It has no timeout of its own; use a cancel scope."""
 
     def __init__(self) -> None:
         self._given = trio.Event()
         self._answers: list[AnswerT] = []
 
     def give(self, answer: AnswerT) -> None:
-        """Wake who waits."""
+        """Set the result and wake the waiting tasks, unless a result is already set."""
         if not self._answers:
             self._answers.append(answer)
             self._given.set()
 
     @property
     def given(self) -> AnswerT | None:
-        """The answer, if it is there."""
+        """The result, or None if it is not set yet."""
         return self._answers[0] if self._answers else None
 
     async def wait(self) -> AnswerT:
-        """The answer, as soon as it is there."""
+        """Wait for the result and return it."""
         await self._given.wait()
         return self._answers[0]

@@ -1,6 +1,6 @@
-"""Calls of Linux that some builds of Python have no name for: those made to run on old systems too, conda's and uv's.
+"""Linux system calls that portable Python builds, such as conda's and uv's, omit from `os`.
 
-Imported by the shim: nothing but `os` until one of them is missing.
+The shim that supervises each app imports this module, so it imports only `os` until a fallback is needed.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ _PIDFD_OPEN = 434  # on every architecture
 
 
 def memory_file(name: str) -> int:
-    """A descriptor of a new file that lies in memory alone; programs that are started do not inherit it.
+    """Create an anonymous in-memory file (memfd) and return its close-on-exec descriptor.
 
     Raises:
-        OSError: The kernel gives none.
+        OSError: The kernel could not create the file.
     """
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
@@ -25,7 +25,7 @@ def memory_file(name: str) -> int:
 
 
 def process_descriptor(pid: int) -> int:
-    """A descriptor that stands for this very process, whoever has its number later.
+    """Return a pidfd, which keeps referring to this process even if its pid is reused.
 
     Raises:
         OSError: There is no such process.

@@ -1,7 +1,7 @@
-"""A thread of one's own, for short work that is done all day long.
+"""A dedicated worker thread for short, frequent jobs.
 
-trio's pool of threads is for work that is rare: each hop there and back takes several turns of the loop. This one takes
-a single one, by a pipe that the waiting task reads itself.
+A round trip through trio's thread pool takes several event-loop iterations. Here it takes one, because the thread
+signals completion through a pipe that the waiting task reads.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class OwnThread:
-    """`async with OwnThread("log") as thread: await thread.run(…)`; one piece of work at a time."""
+    """A dedicated thread that runs one job at a time: `async with OwnThread("log") as thread: await thread.run(…)`."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -39,26 +39,26 @@ class OwnThread:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._work.put(None)
-        self._thread.join()  # it has nothing to do, and ends at once
+        self._thread.join()  # the thread is idle, so this does not block
         os.close(self._bell)
         os.close(self._rope)
 
     async def run(self, do: Callable[[], T]) -> T:
-        """Have it done there, and wait for it as `finished` does."""
+        """Run `do` in the thread and return its result. Cancellation waits for the job to finish."""
         self.start(do)
         result: T = await self.finished()
         return result
 
     def start(self, do: Callable[[], Any]) -> None:
-        """Have it done there from now on; somebody waits for the end."""
+        """Start `do` in the thread. A task must collect the result with `finished` or `pass_on`."""
         assert self._under_way is None, "one piece of work at a time"
         self._under_way = _Work(do)
         self._work.put(self._under_way)
 
     def do_within(self, limit_s: float, do: Callable[[], Any]) -> bool:
-        """Have it done there while this loop stands still, for no longer than that; returns whether it is done.
+        """Run `do` in the thread, blocking the event loop for up to `limit_s`. Return whether it succeeded in time.
 
-        Then that is all, and nobody waits for it. If it is not, or has failed, it is like what was started.
+        After True there is no result to collect. After a timeout or a failure, collect the result as after `start`.
         """
         assert self._under_way is None, "one piece of work at a time"
         self._under_way = work = _Work(do, is_watched=True)
@@ -72,11 +72,13 @@ class OwnThread:
         return True
 
     async def pass_on(self, is_routine: Callable[[], bool], ended: Callable[[], None]) -> None:
-        """Tell the end of each piece of work without a turn of the loop, until one needs a task: `finished` has that.
+        """Handle job completions in a callback, bypassing trio's scheduler, until a job fails or is not routine.
+
+        The caller then collects that job with `finished`.
 
         Args:
-            is_routine: Whether `ended` is all that is to be done about the work that has just succeeded.
-            ended: Waits for nothing, and may start the next.
+            is_routine: Returns whether calling `ended` is enough to handle the job that just succeeded.
+            ended: Called after each routine job. It must not block, and may start the next job.
         """
 
         def ring() -> bool:
@@ -91,12 +93,14 @@ class OwnThread:
         try:
             await whenever_readable(self._bell, ring)
         except trio.Cancelled:
-            if self._under_way is None:  # else `finished` waits for it
+            if self._under_way is None:  # otherwise `finished` waits for the running job
                 raise
 
     async def finished(self) -> Any:
-        """The result of what was, or will be, started. A cancellation waits for what is under way: a write cannot be
-        taken back."""
+        """Wait for the current or next job and return its result.
+
+        Cancellation waits for a running job, because a write cannot be undone.
+        """
         try:
             await trio.lowlevel.wait_readable(self._bell)
         except trio.Cancelled:
@@ -117,13 +121,13 @@ class OwnThread:
 
 
 class _Work(Generic[T]):
-    """Something to be done, and what came of it."""
+    """A job for the worker thread, and its result or exception."""
 
     def __init__(self, do: Callable[[], T], *, is_watched: bool = False) -> None:
         self._do = do
         self._results: list[T] = []
         self._error: BaseException | None = None
-        self._watching = [True] if is_watched else []  # taken out by who is first: the work's end, or who gives up
+        self._watching = [True] if is_watched else []  # popped on completion or timeout, whichever is first
         self._end = threading.Lock()
         if is_watched:
             self._end.acquire()
@@ -133,17 +137,17 @@ class _Work(Generic[T]):
         return self._error is not None
 
     def ends_within(self, limit_s: float) -> bool:
-        """Wait for the end, without a loop; False: it is told in another way."""
+        """Block until the job ends. Return False on timeout; completion is then signalled through the pipe."""
         if self._end.acquire(timeout=limit_s):
             return True
         try:
             self._watching.pop()
         except IndexError:
-            return self._end.acquire()  # it ends at this moment
+            return self._end.acquire()  # the job is completing right now
         return False
 
     def was_watched(self) -> bool:
-        """It has ended: tell who waits for that without a loop, if anybody does."""
+        """Release the caller that is blocked on this job in `ends_within`, and return whether there was one."""
         try:
             self._watching.pop()
         except IndexError:
@@ -154,7 +158,7 @@ class _Work(Generic[T]):
     def carry_out(self) -> None:
         try:
             self._results.append(self._do())
-        except BaseException as error:  # it belongs to whoever waits
+        except BaseException as error:  # raised again in the waiting task
             self._error = error
 
     def result(self) -> T:

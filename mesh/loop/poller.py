@@ -1,12 +1,11 @@
-"""What arrives is taken without a turn of trio's loop.
+"""Polls busy sockets directly, bypassing trio's scheduler.
 
-From a socket that can be read to the task that reads it trio makes some 45 calls, and as many to wait again: on a
-processor that slept meanwhile, a tenth of the time that a small change of the ledger takes. So descriptors that are
-read all day long have a set of their own, in which trio's is nested. While there is nothing for trio to do, the node's
-clock waits for this set, and hands on what came.
+trio makes about 45 calls to get from a readable socket to its task, and as many to wait again. On a CPU that has just
+woken, that is a tenth of the latency of a small Raft commit. Busy descriptors therefore have their own epoll set, with
+trio's set nested in it. While trio is idle, the node's clock waits on this set and runs the callbacks.
 
-trio tells others about its kqueue and its completion port, and has no name for its epoll set. Where it isn't found, as
-with another trio or on another system, tasks read as they do everywhere.
+trio exposes its kqueue and its completion port, but its epoll set is private. If that set is not found, as with another
+trio version or system, tasks wait through trio as usual.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ from typing import Any
 import trio
 
 AT_ONCE_MAX = 256
-"""Descriptors that are looked at before trio's turn comes again."""
+"""The most ready descriptors that one poll handles before trio can run again."""
 
 LONG_S = 3600.0
 
 
 class Arrivals:
-    """The descriptors of one loop.
+    """An epoll set that runs read callbacks directly, bypassing trio's scheduler.
 
     Args:
-        runner: trio's loop.
+        runner: trio's internal runner for this event loop.
     """
 
     def __init__(self, runner: Any) -> None:
@@ -41,37 +40,37 @@ class Arrivals:
         self._set.close()
 
     def wait(self, limit_s: float) -> bool:
-        """Take what comes next; returns whether trio has something to do, or was to be asked."""
+        """Poll for up to `limit_s` and run the callbacks. Return whether trio has runnable tasks or I/O events."""
         is_trios = False
         for descriptor, _ in self._set.poll(min(limit_s, LONG_S), AT_ONCE_MAX):
             take = self._takers.get(descriptor)
             if take is None:
-                is_trios = True  # or one that was forgotten by another's taker
+                is_trios = True  # or a descriptor that another callback has just unregistered
             else:
                 take()
         return is_trios or bool(self._runnable)
 
     @property
     def trio_waits_for_idleness(self) -> bool:
-        """Somebody wants to know when there is nothing to do, as tests do: then trio waits by itself, and `settle`s."""
+        """Whether a task, usually a test, waits for all tasks to block. trio must then do the sleeping itself."""
         return bool(self._trio.waiting_for_idle)
 
     def settle(self) -> None:
-        """Take all that has come, and what comes of it."""
+        """Run read callbacks until no registered descriptor is readable."""
         while ready := [one for one, _ in self._set.poll(0.0, AT_ONCE_MAX) if one in self._takers]:
             for descriptor in ready:
                 if descriptor in self._takers:
                     self._takers[descriptor]()
 
     def trio_deadline(self) -> float:
-        """When trio has to turn, as of now: a taker may have moved it."""
+        """Return trio's next deadline, which a read callback may have changed."""
         deadline: float = self._trio.deadlines.next_deadline()
         return deadline
 
     async def each(self, descriptor: int, take: Callable[[], bool]) -> None:
-        """Call this whenever the descriptor can be read, until it returns False.
+        """Call `take` whenever the descriptor is readable, until it returns False.
 
-        It is called outside of any task, so it waits for nothing. What it raises is raised here.
+        `take` runs outside any task and must not block. Its exceptions are raised here.
         """
         task = trio.lowlevel.current_task()
         failures: list[BaseException] = []
@@ -103,7 +102,7 @@ class Arrivals:
 
 
 def arrivals_of_this_loop() -> Arrivals | None:
-    """None where there can be none; see the module."""
+    """Create a poller for the current event loop, or return None if trio's private epoll set is not accessible."""
     try:
         from trio._core._run import GLOBAL_RUN_CONTEXT
 

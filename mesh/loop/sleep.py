@@ -1,4 +1,4 @@
-"""Sleeping: what a node at rest does most. `mesh.loop.clock` says what it costs to wake up."""
+"""Interruptible sleeps for background loops, which share wake-ups on an idle node. See `mesh.loop.clock`."""
 
 from __future__ import annotations
 
@@ -12,49 +12,49 @@ from mesh.machine import BEAT_S, PATIENCE_S, on_beat
 
 SOON_S = 0.25
 FAR_S = 0.6
-"""Whoever sleeps for less than this has something under way, such as a probe, and is punctual."""
+"""Sleeps shorter than this get no timer slack, because they time an operation in progress, such as a probe."""
 
 
 def next_beat(every_s: float = BEAT_S) -> float:
-    """When it is time again for what is done so often."""
+    """Return a time about `every_s` from now, aligned to the tick that periodic tasks share to save wake-ups."""
     return on_beat(trio.current_time() + every_s - BEAT_S / 2)
 
 
 async def beat(every_s: float = BEAT_S) -> None:
-    """Sleep until then, or a little longer."""
+    """Sleep for about `every_s`, until the tick that periodic tasks share, or slightly longer."""
     await Sleep(patient=True).until(next_beat(every_s))
 
 
 class Sleep:
-    """The sleep of one loop. Whoever does the loop's work meanwhile moves the end of it, and need not wake it.
+    """An interruptible sleep for one background task, whose deadline can be moved without waking the task.
 
-    Under another clock than a node's, as that of a test which jumps over the time, it is a cancel scope that ends it.
+    It uses a `NodeClock` alarm. Under another clock, such as a test's virtual clock, it uses a cancel scope.
 
     Args:
-        patient: Whether a long sleep may last up to `PATIENCE_S` longer.
+        patient: Whether a long sleep may last up to `PATIENCE_S` longer, to share a wake-up.
     """
 
     def __init__(self, *, patient: bool = False) -> None:
         self._patience_s = PATIENCE_S if patient else 0.0
         self._alarm = Alarm(self._rise)
         self._clock: NodeClock | None = None
-        self._now: Callable[[], float] = trio.current_time  # quicker when the clock is known
-        self._scope: trio.CancelScope | None = None  # without such a clock
-        self._task: trio.lowlevel.Task | None = None  # which waits
+        self._now: Callable[[], float] = trio.current_time  # replaced by a faster call under a NodeClock
+        self._scope: trio.CancelScope | None = None  # used without a NodeClock
+        self._task: trio.lowlevel.Task | None = None  # the sleeping task
         self._due = inf
         self._woken = False
         self.is_sound = False
-        """Whether the loop sleeps, and nobody has woken it."""
+        """Whether the task is asleep and `wake` has not been called."""
         self.was_woken = False
-        """Whether somebody ended the last sleep: else only time has passed."""
+        """Whether the last sleep was ended by `wake` rather than by its deadline."""
 
     @property
     def ends_soon(self) -> bool:
-        """Whether a deadline that each input moves away has to be told now: so it is looked up for few of them."""
+        """Whether the sleep ends within `SOON_S`. A deadline that every input postpones needs updating only then."""
         return self.is_sound and self._due < self._now() + SOON_S
 
     async def until(self, due: float) -> float:
-        """Sleep; returns how many seconds too late it ended, below 0 when it was woken."""
+        """Sleep until `due` or `wake`. Return the seconds overslept, which are negative if woken early."""
         slept_at = trio.current_time()
         self._due = due
         if self._woken:
@@ -66,22 +66,24 @@ class Sleep:
         return trio.current_time() - max(self._due, slept_at)
 
     def move(self, due: float) -> None:
-        """Have it end then; but what is over already stays so, or nobody would see that this process stood still."""
+        """Move the sleep's deadline. An expired deadline is kept, so that a stall of the process is still detected."""
         if due == self._due:
-            return  # and it stays as far away as it was: a patient one does not become punctual by being looked at
+            return  # setting the alarm again close to its deadline would remove its slack
         now = self._now()
         if self._task is not None and self._due > now:
             self._due = max(due, now)
             self._set_alarm(now)
 
     def shorten(self, due: float) -> None:
-        """Have it end no later. For deadlines that are hardly ever reached: to rise in vain now and then costs less
-        than to set the alarm anew with each input."""
+        """Move the deadline only if `due` is earlier.
+
+        For deadlines that rarely expire, an occasional needless wake-up is cheaper than a reset on every input.
+        """
         if due < self._due:
             self.move(due)
 
     def wake(self) -> None:
-        """Have the loop look at what came; cheap, and safe to call any number of times."""
+        """End the current sleep, or skip the next one. Cheap and idempotent."""
         self.is_sound = False
         self._woken = True
         if self._task is not None:
@@ -100,7 +102,7 @@ class Sleep:
         with trio.CancelScope() as self._scope:
             self._set_alarm(now)
             await trio.lowlevel.wait_task_rescheduled(self._time_is_up)
-        await trio.lowlevel.checkpoint_if_cancelled()  # it may have been another scope's end
+        await trio.lowlevel.checkpoint_if_cancelled()  # the cancellation may have come from an outer scope
 
     def _set_alarm(self, now: float) -> None:
         if self._clock is not None:
@@ -115,7 +117,7 @@ class Sleep:
             self._task = None
 
     def _give_up(self, _cancel: object) -> trio.lowlevel.Abort:
-        """The loop is cancelled."""
+        """Cancel the alarm when trio cancels the sleeping task."""
         if self._clock is not None:
             self._clock.unset(self._alarm)
         self.is_sound, self._task = False, None

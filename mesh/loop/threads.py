@@ -1,7 +1,7 @@
-"""Threads for what is done with every piece of a file, without the turns of trio's loop that `trio.to_thread` takes.
+"""A thread pool for work on file chunks, with less scheduling overhead than `trio.to_thread`.
 
-That one lets the loop turn once before a thread begins, and twice until its end is told. A MiB that is stored passes
-through five threads, on nodes whose processors have better things to do. Here whoever waits is woken between two turns.
+`trio.to_thread` takes one event-loop iteration to start a job and two to report its end, and each stored MiB passes
+through five jobs. Here the waiting task is rescheduled directly, between two iterations.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _BELL = trio.lowlevel.RunVar["_Bell | None"]("the bell of threads")
 
 
 class Threads:
-    """So many at once; who comes when all are at work waits for one.
+    """A pool that runs at most `count` jobs in threads at once. Further callers wait.
 
-    They know nothing of trio, so what they do cannot call back into the loop.
+    The threads have no trio context, so a job cannot call back into the event loop.
     """
 
     def __init__(self, count: int) -> None:
@@ -33,7 +33,7 @@ class Threads:
         self._limiter = trio.CapacityLimiter(count)
 
     async def run(self, do: Callable[[], T]) -> T:
-        """Have it done in a thread, and return what comes of it. A cancellation waits for the end."""
+        """Run `do` in a thread and return its result. Cancellation waits for the job to finish."""
         bell = _bell()
         if bell is None:
             return await trio.to_thread.run_sync(do, limiter=self._limiter)
@@ -49,29 +49,29 @@ class Threads:
             self._limiter.release_on_behalf_of(place)
 
     async def end(self) -> None:
-        """Wait until nobody is at work; nobody can be from then on."""
+        """Wait for running jobs to finish, and block all further jobs."""
         for _ in range(self._count):
             await self._limiter.acquire_on_behalf_of(object())
 
 
 class _Bell:
-    """Tells one loop that threads are done."""
+    """A wake-up pipe through which worker threads report finished jobs to one event loop."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
-        self._done: list[tuple[trio.lowlevel.Task, Any]] = []  # with what is to be returned or raised there
-        self._lock = threading.Lock()  # who is woken may end the loop, and with it the pipe
+        self._done: list[tuple[trio.lowlevel.Task, Any]] = []  # each waiting task with its result or exception
+        self._lock = threading.Lock()  # a woken task may end the loop, which closes the pipe
         self._bell, self._rope = os.pipe()
         os.set_blocking(self._bell, False)
 
     async def result_of(self, do: Callable[[], T]) -> T:
         task = trio.lowlevel.current_task()
-        trio.lowlevel.start_thread_soon(do, lambda result: self._ring(task, result))  # a name costs two calls
+        trio.lowlevel.start_thread_soon(do, lambda result: self._ring(task, result))  # naming it costs two calls
         result: T = await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
         return result
 
     def _ring(self, task: trio.lowlevel.Task, result: Any) -> None:
-        """In the thread."""
+        """Queue a job's result and wake the event loop. Runs in the worker thread."""
         with self._lock:
             self._done.append((task, result))
             if len(self._done) == 1:
@@ -87,7 +87,7 @@ class _Bell:
         return True
 
     async def listen(self) -> None:
-        """Until the loop ends."""
+        """Reschedule the tasks whose jobs have finished, until the event loop ends."""
         try:
             await self._arrivals.each(self._bell, self._wake)
         finally:
@@ -96,7 +96,7 @@ class _Bell:
 
 
 def _bell() -> _Bell | None:
-    """This loop's; None where descriptors are read by trio alone."""
+    """Return this event loop's wake-up pipe for worker threads, or None if the loop has no direct poller."""
     try:
         return _BELL.get()
     except LookupError:

@@ -1,19 +1,10 @@
-"""Apps: from a manifest to processes that are healthy, and requests that reach them.
+"""The app scheduler: turns a manifest into healthy processes, and routes HTTP requests to them.
 
-Entry classes: `service.Scheduler` (deploy, scale, remove), `planning.reconcile.reconcile` (pure: view to entries),
-`agent.runner.Runner` (what the ledger assigns to this node, runs), `ingress.ingress.Ingress`.
+Entry points:
+- `scheduler.service.Scheduler` deploys, scales and removes apps.
+- `scheduler.planning.reconcile.reconcile` computes the leader's Raft proposals from a cluster snapshot.
+- `scheduler.agent.runner.Runner` runs the replicas that the cluster state assigns to this node.
+- `scheduler.ingress.ingress.Ingress` is the reverse proxy.
 
-The pure half (manifest, filters, scores, placement, rollout, reconcile) never does I/O; the runner never decides
-where an app belongs.
-
-Folders:
-    manifest/  Parsing and validation of app.yaml
-    bundles/   App source archives and their transfer between nodes
-    planning/  Placement and rollout decisions, made by the leader without I/O
-    agent/     The node agent, which runs and health-checks the replicas assigned to this node
-    builds/    Installing an app's dependencies and running its build command
-    ingress/   HTTP routing and load balancing to replicas
-    providers/ Adapters for hosting providers, OAuth, and the vault's cryptography
-    runtimes/  Sandboxed processes and the shim that supervises them
-    static/    The file server behind `runtime: static`, which runs inside the sandbox
+Manifest parsing and planning do no I/O, and the runner makes no placement decisions.
 """

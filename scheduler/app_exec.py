@@ -1,10 +1,10 @@
-"""`freecloud apps exec`: a command beside a replica, from any node.
+"""`freecloud apps exec`: run a command in a replica's folder, sandbox and environment, from any node.
 
-It runs under a shim like the replica itself, in the same folder, sandbox and environment, and ends with whoever asked:
-when the asker goes, when this daemon goes (after a minute, by its shim), or at the limit.
+Like the replica, the command runs under a shim (a supervisor process). It is stopped when the client disconnects, a
+minute after this daemon exits, or at the time limit.
 
-The `app.exec` method gives it no input and returns lines of text. A session (`exec_session.py`) carries its streams
-as bytes, in both directions.
+The `app.exec` RPC gives the command no input and returns lines of text. An interactive session
+(`scheduler.exec_session`) carries its streams as bytes in both directions.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ EXEC_TUNNEL = "app.exec-session"
 
 
 class AppExec:
-    """Runs commands beside this node's replicas, and asks other nodes for theirs.
+    """Runs `apps exec` commands for local replicas, and forwards those for remote replicas to their nodes.
 
     Args:
-        find: This node's replica of a name.
-        peers: To ask others.
+        find: Returns the local replica with the given id, or None.
+        peers: The connections to other nodes.
     """
 
     def __init__(self, find: Callable[[str], Replica | None], peers: Peers) -> None:

@@ -1,7 +1,7 @@
-"""Apps' logs from any node: each node serves what its own replicas wrote, living and gone; the asker merges.
+"""Reading app logs from any node: each node serves the logs of its own replicas, and the requester merges them.
 
-A replica's log stays on the node that ran it, for a day after its end (users' pain 12), so every member that may have
-run it is asked; one that cannot be reached is named, not passed over.
+A log stays on the node that ran the replica until a day after the replica is removed, so every node that may have run
+the app is queried. An unreachable node is reported rather than skipped.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ APP_LOGS = Method("app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Lane
 
 @dataclass(frozen=True, slots=True)
 class NodeLogs:
-    """A piece of one node's answer: lines, or why there are none."""
+    """One message of a node's response to a log request: either log lines or an error."""
 
     node_id: NodeId
     lines: LogLines | None
@@ -73,13 +73,13 @@ def _unseen(piece: LogLines, cursors: dict[str, Cursor]) -> LogLines:
 
 
 class AppLogs:
-    """This node's logs for others, and others' for this node.
+    """Serves this node's app logs, and fetches app logs from other nodes.
 
     Args:
-        folder: The node's `logs`.
-        peers: To ask others.
-        living: The replicas that run here now.
-        state: The ledger, against which the answers of untrusted nodes are checked. None on a node that asks none.
+        folder: The node's `logs` directory.
+        peers: The connections to other nodes.
+        living: Returns the ids of the replicas that are running on this node.
+        state: Returns the cluster state, to validate responses of untrusted nodes. None if this node only serves logs.
     """
 
     def __init__(

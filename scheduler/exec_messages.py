@@ -79,7 +79,7 @@ Message = Start | Started | Data | Ack | Resize | Exit | Failed
 
 
 class ExecChannel:
-    """Messages over a tunnel, each after its length. Any task may send; one task receives."""
+    """Sends and receives length-prefixed messages over a tunnel. Any task may send; only one task may receive."""
 
     def __init__(self, tunnel: Tunnel) -> None:
         self._tunnel = tunnel

@@ -1,4 +1,4 @@
-"""The filter for log lines that a node sends again after a follower has reconnected."""
+"""Drops the duplicate log lines that a node resends when a client that is tailing the log reconnects."""
 
 from __future__ import annotations
 

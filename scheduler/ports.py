@@ -1,8 +1,7 @@
-"""A free port on loopback for an app.
+"""Chooses a free loopback port for an app.
 
-Below the range that the kernel gives to outgoing connections (32768 and up by default), so that no connection of
-somebody else takes it between our look and the app's bind; a new one for each run, so that a dying predecessor's
-half-closed connections don't refuse it either.
+The port is below the kernel's ephemeral range (32768 and up by default), so no outgoing connection can take it before
+the app binds it. Each start gets a new port, so half-closed connections of the previous process cannot block the bind.
 """
 
 from __future__ import annotations

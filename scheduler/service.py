@@ -1,7 +1,7 @@
-"""Deploy, scale, roll back, remove, plan and explain: what a user asks, turned into entries; any node takes it.
+"""The user's operations on apps: deploy, scale, roll back, remove, plan and explain. Changes become Raft proposals.
 
-A source lies on two nodes before the release that names it is proposed. Where there is only one node, or no
-other takes it in time, that is a debt: told at once, shown as long as it lasts, and paid by `settle_debts`.
+An app's source is stored on two nodes before its release is proposed. If no second node stores it in time, the deploy
+continues with a warning, which is shown until `settle_debts` has made the missing copy.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ FRESH_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Deployed:
-    """A release that is agreed; whether it becomes healthy is the rollout's affair."""
+    """The result of a deploy: the release is committed, but its rollout may still fail."""
 
     app: str
     release: int
@@ -59,7 +59,7 @@ class Deployed:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """Why an app is as it is, line by line."""
+    """The lines that explain an app's current state and placement, for `freecloud apps why`."""
 
     app: str
     lines: tuple[str, ...]
@@ -67,14 +67,14 @@ class Explanation:
 
 
 class Scheduler:
-    """The user's side of the scheduler, on every node.
+    """Handles users' requests to deploy, change and inspect apps. It need not run on the leader.
 
     Args:
-        me: This node.
-        ledger: Proposed to.
-        sights: What gossip sees now.
-        store, exchange: Where sources are.
-        now_ms: The wall clock; part of a release for people, ordering nothing.
+        me: This node's id.
+        ledger: The replicated cluster state, to which changes are proposed.
+        sights: Returns the current gossip view of each member.
+        store, exchange: Store source bundles locally, and copy them between nodes.
+        now_ms: The wall clock. A release's timestamp is only displayed, and never used for ordering.
     """
 
     def __init__(

@@ -1,4 +1,7 @@
-"""The source of a runner's assignments: the ledger on a trusted node, and orders on an untrusted one."""
+"""The source of the replica assignments that this node runs.
+
+A trusted node reads them from its copy of the cluster state. An untrusted node receives them from a trusted node.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ class Ledger(Protocol):
 
 
 class AssignmentSource(Protocol):
-    """The replicas that belong on this node."""
+    """The interface through which the runner learns which replicas are assigned to this node."""
 
     def watch(self) -> AbstractAsyncContextManager[trio.MemoryReceiveChannel[Any]]:
         """Open a channel that gets a message after every change."""
@@ -61,7 +64,7 @@ class AssignmentSource(Protocol):
 
 
 class LedgerAssignments:
-    """The assignments in a trusted node's copy of the ledger."""
+    """Reads a trusted node's replica assignments from its copy of the cluster state."""
 
     def __init__(self, me: NodeId, ledger: Ledger) -> None:
         self._me = me

@@ -1,4 +1,4 @@
-"""How long to wait before a replica is started again: doubling, jittered, forgiven after a good while. Pure."""
+"""Exponential backoff with jitter for replica restarts. It resets after a long enough healthy run. No I/O."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ JITTER = 0.2
 
 
 class Backoff:
-    """Counts the restarts of one replica.
+    """Counts the restarts of one replica and computes the delay before the next one.
 
     Args:
-        policy: First and longest wait, and when to give up.
-        restarts: How many there were already, before this daemon.
-        rng: For the jitter.
+        policy: The initial and maximum delay, and the number of failures after which to give up.
+        restarts: The restart count that the previous daemon process recorded.
+        rng: The source of the jitter.
     """
 
     def __init__(self, policy: RestartPolicy, *, restarts: int, rng: random.Random) -> None:

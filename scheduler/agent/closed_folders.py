@@ -1,6 +1,7 @@
-"""Folders that an app has closed even to its own user, who is the daemon's wherever that is not root.
+"""Opening and removing folders whose owner permissions an app has revoked.
 
-Programs do so in good faith (Go makes its modules read-only), and a hostile one to hide what it writes (attack 39).
+A daemon that is not root shares the app's user, so such a folder locks the daemon out too. Ordinary programs do this
+(Go makes its modules read-only), and a hostile app could do it to hide its disk usage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a node gives to its replicas, and how a run of one is put together from it."""
+"""The context that a node's replicas share, and the functions that prepare a replica for launch."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ FETCH_S_MAX = 300.0
 
 
 class Bundles(Protocol):
-    """What a replica needs of `scheduler.bundles.bundles.BundleExchange`."""
+    """The part of `scheduler.bundles.transfer.BundleExchange` that a replica uses to fetch and unpack its source."""
 
     async def unpack(self, bundle: str, folder: Path, *, deadline: float) -> None:
         """The source of this name into `folder`, which is made, fetched from a holder if need be."""
@@ -43,7 +43,7 @@ class Bundles(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What all replicas of a node share."""
+    """The services and settings that all replicas on a node share, such as the runtime, sandbox and builder."""
 
     runtime: Runtime
     sandbox: Sandbox
@@ -66,7 +66,7 @@ class Surroundings:
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """The result of `prepare`, for `make_launch`."""
+    """The build result, command and readable paths of a replica that is ready to launch."""
 
     built: Built
     venv: Path | None

@@ -1,7 +1,7 @@
-"""Names the usual reasons why an app does not start, each with its cure. Pure.
+"""Recognizes common reasons why an app does not start, and suggests a fix for each. No I/O.
 
-The texts travel in gossip and end up in the replicated state. They are therefore short, and take nothing from the app's
-output but the name of a missing command, file or module: any other line could contain a secret.
+The messages are gossiped and end up in the replicated state. They are therefore short, and quote nothing from the app's
+output except the name of a missing command, file or module: any other text could contain a secret.
 """
 
 from __future__ import annotations

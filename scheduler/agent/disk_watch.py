@@ -1,8 +1,8 @@
-"""How much disk a replica uses, against what it may (attack 39: a disk flood).
+"""Checks a replica's disk usage against its limit, so that an app cannot fill the disk.
 
-File systems have quotas, but not for whoever comes along; so the folders are measured. A replica over its limit is
-ended and its folders are emptied before the next start: they were never meant to keep anything. Between two looks it
-can write as much as the disk takes in a second; a single file is bounded by its limit at once (RLIMIT_FSIZE).
+File system quotas are not available to every user, so the replica's folders are scanned. A replica over its limit is
+stopped, and its folders, which are not persistent storage, are emptied before the next start. Between two scans an app
+can exceed the limit by about one second of writes. RLIMIT_FSIZE bounds the size of a single file immediately.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ ENTRIES_MAX = 200_000
 
 @dataclass(slots=True)
 class DiskWatch:
-    """Measures some folders, as rarely as it can.
+    """Measures the disk usage of a set of folders, scanning them as rarely as possible.
 
     Args:
-        folders: What counts. If the first is a replica's copy of a build, what the build added is not counted.
-        limit_bytes: What they may hold together.
-        processes: The app's, who may have open what they removed from there.
+        folders: The folders to measure. If the first is a copy of a build, the files that the build added do not count.
+        limit_bytes: The limit on the folders' total size.
+        processes: Returns the app's pids. Deleted files that these processes hold open count too.
     """
 
     folders: tuple[Path, ...]

@@ -1,10 +1,9 @@
-"""When a replica counts as healthy: probes in a row, in and out again (users' pain 20: unhealthy but running).
+"""The state machine that derives a replica's health from consecutive probe results.
 
     starting ──healthy_after──► healthy ──unhealthy_after──► unhealthy ──healthy_after──► healthy
-        │                                                        │
-        └── never healthy within the start limit ── restart ─────┘── still unhealthy after as many again
 
-Pure: probes and time come in as arguments.
+A replica is restarted if it is not healthy within the start limit, or if it fails `UNHEALTHY_FACTOR` times
+`unhealthy_after` probes in a row. No I/O: probe results and the time are arguments.
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ UNHEALTHY_FACTOR = 3
 
 
 class HealthGate:
-    """The health of one run.
+    """Tracks the health of one app process from its probe results, and schedules the next probe.
 
     Args:
-        check: Counts and times from the manifest.
-        started: When the run started.
-        start_s_max: How long it may take to become healthy.
+        check: The thresholds and intervals from the manifest.
+        started: The time at which the process started.
+        start_s_max: The time that the process may take to become healthy.
     """
 
     def __init__(self, check: HealthCheck, started: float, *, start_s_max: float = START_S_MAX) -> None:

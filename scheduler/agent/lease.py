@@ -1,9 +1,11 @@
-"""Since when a node may believe that an exclusive replica is still its own. Pure.
+"""The lease under which a node runs exclusive replicas, which must never run on two nodes at once. No I/O.
 
-A node that is cut off from the leader goes on renewing ordinary apps, but an exclusive one may be placed elsewhere
-15 s after the leader lost sight of it. So it is renewed *as of* the moment when the leader was last heard, and its
-shim ends it 8 s after that. The ledger's copy and the shim tell time by clocks of their own. So each tick notes both,
-and what was heard since the last tick counts as heard *at* the last tick.
+A node that is cut off from the leader keeps running ordinary apps, but the leader may place an exclusive replica
+elsewhere 15 s after losing the node. The lease therefore starts at the last contact with the leader, and the shim (the
+replica's supervisor process) stops the replica 8 s later.
+
+The age of the cluster state is measured on the monotonic clock, while the shim uses CLOCK_BOOTTIME. Each tick records
+both clocks, and a contact since the previous tick is dated back to that tick.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ class _Tick:
 
 
 class Entitlement:
-    """Follows the age of the ledger's copy."""
+    """Tracks this node's last contact with the leader, which starts the lease of its exclusive replicas."""
 
     def __init__(self) -> None:
         self._last: _Tick | None = None

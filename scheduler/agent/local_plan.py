@@ -1,7 +1,7 @@
-"""What this node has to start and to stop: its assignments in the ledger against what runs here. Pure.
+"""Decides which replicas this node starts and stops, by comparing its assignments with what is running. No I/O.
 
-The ledger's copy may be old (no quorum, just started): an assignment that it never heard of is then newer than the
-copy, not gone, and is left alone (every node goes on running what it runs).
+The local cluster state can be stale, after a restart or without a quorum. A replica whose assignment is newer than that
+state is left running.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from scheduler.planning.model import is_of_another_memory
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """One replica that this node has processes or files of."""
+    """A replica that has processes or files on this node."""
 
     replica_id: str
     assignment_index: int
@@ -55,7 +55,7 @@ def belongs(assigned: Mapping[str, Assignment], replica_id: str, assignment_inde
     """Whether this very assignment is still in force.
 
     Asked before an exclusive replica starts, when the leader has answered and this copy is as new as that answer: what
-    the start was decided on may be the ledger of yesterday (planted bug 26).
+    the start was decided on may be the ledger of yesterday.
     """
     known = assigned.get(replica_id)
     return known is not None and known.index == assignment_index

@@ -88,12 +88,12 @@ def _write_started(folder: ReplicaFolder, started: Started) -> None:
 
 
 class OneOff:
-    """One run, from its placement on this node until the ledger has its result.
+    """Supervises one run of a release command or cron job, from its placement here until its result is committed.
 
     Args:
-        record: The run as the ledger had it when it was placed.
-        plan_for: Returns the plan of a replica with this assignment.
-        started: What an earlier daemon recorded, if it started the command.
+        record: The run's record in the cluster state at the time of placement.
+        plan_for: Returns the replica plan for an assignment.
+        started: The record left by a previous daemon process, if that process started the command.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The one-off runs of this node: begins those that the ledger places here, and adopts those of an earlier daemon."""
+"""Starts the release commands and cron jobs placed on this node, and adopts those of a previous daemon process."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ FOLDER = ".runs"
 
 
 class OneOffRunner:
-    """Keeps the runs on this node equal to those that the ledger places here. It has no task of its own.
+    """Reconciles this node's release commands and cron runs with the cluster state. It has no task of its own.
 
     Args:
-        plan_for: Returns the plan of a replica with this assignment.
+        plan_for: Returns the replica plan for an assignment.
     """
 
     def __init__(

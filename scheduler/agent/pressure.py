@@ -1,8 +1,7 @@
-"""Turns the CPU and memory use of this node's replicas into the coarse pressures of its gossip record.
+"""Rounds the CPU and memory use of this node's replicas to the coarse "pressure" levels in its gossip record.
 
-Every change of a record is sent to every node, so a value must change rarely. Three things ensure that: a use below
-the first step is not reported, a step is left only for a use that is clearly below it, and a step is kept for
-`HOLD_S` before it is lowered.
+Every change of a record is sent to every node, so a level must change rarely. Usage below the first level is not
+reported, a level is lowered only when usage is clearly below it, and a level is held for `HOLD_S` first.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ class Stepper:
 
 
 class PressureGauge:
-    """Measures the healthy replicas that serve requests. The CPU time of a replica's start does not count."""
+    """Measures the CPU and memory pressure of healthy replicas that serve requests, ignoring startup CPU time."""
 
     def __init__(self) -> None:
         self._meter = UsageMeter()

@@ -1,10 +1,11 @@
-"""One replica's life on this node, from its assignment to its end.
+"""The lifecycle of one replica on this node, from its assignment to its removal.
 
     fetch → unpack → build → ┌ port, secrets → start → probe … ┐ → back-off ┐
                              └────────────────────────────────────────────┘
-Ways out: `retire` (the ledger took it away: graceful stop, folder removed), and cancellation (the daemon goes: the
-app stays under its shim and is adopted by the next daemon). Which of both it is decides what happens to the process,
-so a replica that is merely cancelled touches nothing.
+
+The lifecycle ends in one of two ways. When the replica is unassigned, `retire` stops it gracefully and removes its
+folder. When the daemon exits, the task is cancelled and cleans up nothing: the app keeps running under its shim (its
+supervisor process), and the next daemon adopts it.
 """
 
 from __future__ import annotations
@@ -62,12 +63,14 @@ DRAIN_S = 60.0
 
 
 class Replica:
-    """One replica. `run` is its life; everything else may be called at any time from the trio thread.
+    """Starts, monitors and restarts one replica of an app.
+
+    `run` drives the lifecycle. The other methods may be called at any time from the trio thread.
 
     Args:
-        plan: What to run.
-        around: The node's shared parts.
-        record: What an earlier daemon left of it; None for a new one.
+        plan: The replica's command, limits and other settings.
+        around: The context that the node's replicas share.
+        record: The record left by a previous daemon process; None for a new replica.
         on_change: Called after every change of `report`.
     """
 

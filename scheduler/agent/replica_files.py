@@ -1,13 +1,13 @@
-"""A replica's folders on disk, and each step of filling them. Blocking: everything here runs in a worker thread.
+"""Creates and fills a replica's folders on disk. Everything here blocks, and runs in a worker thread.
 
-apps/<replica>/           0700, or 0711 where the app has a uid of its own
-    record.bin            what it is and which run is the newest (the daemon's; the app cannot read it)
-    run/                  0700: the shim's record and control socket
-    work/                 the unpacked source: the app's, writable
+apps/<replica>/           mode 0700, or 0711 if the app has its own uid
+    record.bin            the replica's plan and latest run id; the app cannot read it
+    run/                  mode 0700: the shim's record and control socket
+    work/                 the unpacked source, writable by the app
     build.json            the build that work/ was copied from, which keeps that build from being pruned
-    tmp/                  the app's, where the sandbox gives it no /tmp of its own
-    bin/                  `python` and `python3`: the interpreter that this sandbox has; Node.js, if not in /usr
-logs/<app>/<replica>.log  outlives the replica
+    tmp/                  the app's temporary files, if the sandbox has no private /tmp
+    bin/                  `python` and `python3` for the sandbox's interpreter; Node.js, if not in /usr
+logs/<app>/<replica>.log  kept after the replica is removed
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ BUILD_RECORD = "build.json"
 
 @dataclass(frozen=True, slots=True)
 class RunnerFolders:
-    """Where a node keeps what its apps need."""
+    """The node's top-level directories for app files, such as replicas, logs and virtual environments."""
 
     apps: Path
     logs: Path

@@ -1,4 +1,4 @@
-"""From what the ledger says (assignment, release, manifest) to what a node runs. Pure."""
+"""Builds the `ReplicaPlan` that a node runs from an assignment, its release and its manifest. No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The wait before a replica's next start, which is long if its app has never run."""
+"""The delay before a replica restarts: the usual backoff, or much longer if all deploys of its app have failed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class RetryFacts(NamedTuple):
 
 
 class RestartDelay:
-    """The waits of one replica."""
+    """Delays the restarts of one replica. A change of its secrets ends the long delay of a failed app early."""
 
     def __init__(self, facts: Callable[[], RetryFacts]) -> None:
         self._facts = facts

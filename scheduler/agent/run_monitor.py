@@ -36,13 +36,13 @@ app is about to crash. For this long, a new replica without a health path must a
 
 
 class RunMonitor:
-    """The health of one run.
+    """Runs the health checks of one app process, and reports its health and the cause of any failure.
 
     Args:
-        port: The port that the run was given; 0 for a worker.
-        owner: The run's uid, if it has one of its own.
-        starts: The replica's failures, to which this adds its conclusions.
-        is_proven: The replica has been healthy before, or was adopted.
+        port: The port assigned to the process; 0 for a worker app.
+        owner: The process's uid, if it has its own.
+        starts: The replica's history of failed starts, to which the monitor adds its diagnoses.
+        is_proven: Whether the replica has been healthy before, or was adopted from a previous daemon process.
         report: Called with each change of health or reason.
     """
 

@@ -1,10 +1,10 @@
-"""What the ledger assigns to this node, runs here; nothing else does, and nothing runs twice.
+"""Runs exactly the replicas that the cluster state assigns to this node, one instance of each.
 
-The runner compares and carries out; what is compared to what is `local_plan.decide`. It never asks the ledger for
-leave to go on: without a quorum everything runs as it ran, but for exclusive replicas, whose shims end them when the
-leader was not heard for 8 s (`entitlement.py`).
+`scheduler.agent.local_plan.decide` chooses what to start and stop, and the runner carries that out. Replicas keep
+running without a quorum. The exception is an exclusive replica, which its shim (its supervisor process) stops after 8 s
+without contact with the leader; see `scheduler.agent.lease`.
 
-Cancelling `run` leaves every app running under its shim; the next daemon finds them by their folders.
+Cancelling `run` leaves every app running under its shim. The next daemon finds the apps through their folders.
 """
 
 from __future__ import annotations
@@ -68,20 +68,20 @@ class RunnerStatistics:
 
 
 class Runner:
-    """Keeps what runs here equal to what is assigned here.
+    """Starts and stops replicas so that those running on this node match its assignments.
 
     Args:
-        config: Who this node is.
-        ledger: This node's copy. An untrusted node has none, and runs no one-off commands and nothing exclusive.
-        source: The assignments of a node without a ledger.
-        bundles: Where sources come from.
-        runtime: What runs them.
-        sandbox: The rung that `runtime` uses.
-        folders: Where their files are.
-        open_secrets: The plaintext of named app secrets.
+        config: This node's identity and settings.
+        ledger: The cluster state. An untrusted node has none, and runs no one-off commands or exclusive replicas.
+        source: Provides the assignments on a node without `ledger`.
+        bundles: Fetches and unpacks app sources.
+        runtime: Starts the replicas' processes.
+        sandbox: The sandbox that `runtime` uses.
+        folders: The directories for the replicas' files.
+        open_secrets: Decrypts the named app secrets.
         wait_idle: Waits until no request that this node relays is in flight to a replica.
         on_change: Called after every change of `reports()`; must be quick.
-        rng: Ports and jitter.
+        rng: Chooses ports and jitter.
     """
 
     def __init__(

@@ -16,7 +16,7 @@ NUMBER_MAX = 1e18
 
 
 class Autoscaler:
-    """The state of one leader's term. A new leader starts with a new one."""
+    """Holds the autoscaling state of all apps for one Raft term. A new leader starts with a new instance."""
 
     def __init__(self) -> None:
         self._apps: dict[str, AppScaler] = {}

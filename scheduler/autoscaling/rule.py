@@ -44,7 +44,7 @@ class Status:
 
 
 class AppScaler:
-    """The rule for one app, during one term of the leader."""
+    """Chooses the number of replicas of one app from its reported load. Its state lasts for one Raft term."""
 
     def __init__(self) -> None:
         self.status = Status()

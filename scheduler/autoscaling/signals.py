@@ -52,7 +52,7 @@ class Reading:
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The periods of the rule. A cooldown below one minute shortens them."""
+    """The time windows of the autoscaling rule. A cooldown below one minute shortens them."""
 
     report_s: float
     burst_s: float
@@ -88,7 +88,7 @@ def show_cooldown(settings: Autoscaling) -> str:
 
 
 class Average:
-    """The samples of one signal's total, over all replicas."""
+    """The moving average of one load signal, summed over all replicas of an app."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float]] = deque()

@@ -1,4 +1,4 @@
-"""The steps of one build, from the unpacked source to a sealed result."""
+"""The steps of one build, from the unpacked source to a finished result that replicas copy."""
 
 from __future__ import annotations
 

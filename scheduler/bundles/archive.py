@@ -1,8 +1,8 @@
-"""Unpacking what a stranger may have packed: regular files and folders only, bounded, never outside the folder.
+"""Safe extraction of untrusted archives: only regular files and folders, within limits, inside the target folder.
 
-The members are read one after another and every path is opened relative to a descriptor of the folder above it, with
-O_NOFOLLOW, so that nothing the archive says (links, `..`, absolute paths) and nothing that changes meanwhile leads out.
-CPython's own extraction filters were not enough (CVE-2025-4517). Synchronous: the daemon runs it in a thread.
+Entries are read in sequence, and every path is opened with O_NOFOLLOW relative to a descriptor of its parent folder.
+Neither the archive's content (links, `..`, absolute paths) nor a concurrent change on disk can lead outside the target.
+CPython's own extraction filters were not enough (CVE-2025-4517). The code blocks, so the daemon runs it in a thread.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ NAMES_BYTES_MAX = 4 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What an archive may unpack to."""
+    """Limits on an archive's number of entries, unpacked size and compression ratio."""
 
     entries_max: int = ENTRIES_MAX
     bytes_max: int = BYTES_MAX
@@ -98,7 +98,7 @@ def _told() -> Iterator[None]:
 
 
 class _Reader:
-    """Holds an archive to what it may be."""
+    """Reads an archive and validates its paths and sizes, without writing anything."""
 
     def __init__(self, packed: int, limits: Limits) -> None:
         self._packed = packed
@@ -157,7 +157,7 @@ class _Reader:
 
 
 class _Writer(_Reader):
-    """Writes it below a folder as well."""
+    """Validates an archive like `_Reader`, and also extracts it into a folder."""
 
     def __init__(self, root: int, packed: int, limits: Limits) -> None:
         super().__init__(packed, limits)

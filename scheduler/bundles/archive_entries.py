@@ -58,7 +58,10 @@ _FILES = (tarfile.REGTYPE, tarfile.AREGTYPE, tarfile.CONTTYPE)
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A file, whose pieces are to be read to their end before the next entry is asked for; without any, a folder."""
+    """A file or folder in an archive.
+
+    `pieces` yields a file's content and must be exhausted before the next entry is read. It is None for a folder.
+    """
 
     name: str
     executable: bool
@@ -88,7 +91,10 @@ def entries(archive: IO[bytes], entries_max: int) -> Iterator[Entry]:
 
 
 class _Inflated(io.RawIOBase):
-    """What a gzip holds, never more of it than is asked for. Python's own reads a header's name byte by byte."""
+    """A gzip reader that decompresses no more bytes than requested.
+
+    It replaces Python's `gzip` module, which reads the file name in the header one byte at a time.
+    """
 
     def __init__(self, packed: IO[bytes]) -> None:
         self._packed = packed

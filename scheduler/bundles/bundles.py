@@ -1,7 +1,8 @@
-"""Sources by content address: what is stored under a name is what hashes to it, checked on every read.
+"""Content-addressed storage of bundles (app source archives), verified on every read.
 
-A bundle is one file, named by the BLAKE3 of the archive and sealed under the node's own key: 64 KiB pieces,
-each AES-GCM with its number and whether it is the last in the AAD, so that none can be changed, moved or cut off.
+A bundle is one file, named after the archive's BLAKE3 hash and encrypted with the node's own key in 64 KiB AES-GCM
+chunks. The nonce is the chunk's number and the AAD marks the last chunk, so modification, reordering and truncation are
+detected.
 """
 
 from __future__ import annotations
@@ -40,21 +41,21 @@ INSPECTIONS_MAX = 2
 
 @dataclass(frozen=True, slots=True)
 class StoredBundle:
-    """A bundle that is on this disk, durably."""
+    """The hash and size of a source archive that is durably stored on this node."""
 
     bundle: str
     size_bytes: int
 
 
 class BundleStore:
-    """The bundles of this node.
+    """Stores bundles (app source archives) on this node's disk, encrypted and named by their hash.
 
     Args:
-        folder: For bundles and nothing else.
-        key: 32 bytes, the node's key for them at rest.
-        on_new: Told when another one is here, so that the others hear of it at once.
-        bytes_max: Of one, packed.
-        unpacked: What one may unpack to.
+        folder: A directory used only for bundles.
+        key: The node's 32-byte key for encrypting bundles at rest.
+        on_new: Called after a bundle is stored, so that the node can announce it immediately.
+        bytes_max: The maximum compressed size of a bundle.
+        unpacked: The limits on a bundle's extracted content.
     """
 
     def __init__(
@@ -284,7 +285,7 @@ class _Opener:
 
 
 def _file_key(key: bytes, salt: bytes) -> bytes:
-    """A key for each file, so that a counter is a safe nonce (attack 42)."""
+    """A key for each file, so that a counter is a safe nonce."""
     return blake3(salt, key=key).digest()
 
 

@@ -1,4 +1,4 @@
-"""Sources between nodes: fetched by whoever needs one, and handed to others before a release is proposed."""
+"""Transfer of app source bundles between nodes: fetched on demand, and replicated before a release is proposed."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class BundlePiece:
 @BUNDLES.message("bundle.keep")
 @dataclass(frozen=True, slots=True)
 class KeepBundle:
-    """Take a copy of this from me, and answer when it is durable."""
+    """A request to fetch a source bundle from the sender, and to reply once the copy is durable."""
 
     bundle: str
 
@@ -142,15 +142,15 @@ class BundleFetcher:
 
 
 class BundleExchange(BundleFetcher):
-    """This node's bundles for others, and others' for this node.
+    """Serves this node's source bundles to other nodes, fetches missing ones, and replicates new ones.
 
     Args:
-        store: This node's own.
-        peers: The links.
-        server: Where the methods are registered.
-        holders: Who says that it has a bundle, best first; asked when one is needed.
-        check_copy: Raises an error while nothing is kept for other nodes.
-        silence_s: See `SILENCE_S`.
+        store: The local bundle store.
+        peers: The connections to other nodes.
+        server: The RPC server on which the handlers are registered.
+        holders: Returns the nodes to fetch a bundle from, best first.
+        check_copy: Raises an error if this node currently accepts no copies from other nodes.
+        silence_s: The time without data after which a fetch tries the next node.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
-"""The way in: HTTP for apps, on every node, by name, on a port of its own.
+"""The HTTP reverse proxy for apps. It listens on its own port on every node, and routes by app name.
 
-`routes` derives who can answer from the ledger and from gossip, `balance` chooses among them; both are pure.
-`ingress.Ingress` serves: it chooses, relays (`mesh.http.relay`), retries within its budget and accounts for each
-request (`accounts`); `upstreams` opens the connections, `following` keeps the routes fresh.
+`scheduler.ingress.routes` derives the ready replicas from the cluster state and gossip, and `scheduler.ingress.balance`
+chooses one; neither does I/O. `scheduler.ingress.ingress.Ingress` relays, retries and records the requests.
 
-This package must never know an address of another node: a replica elsewhere is named, and its own node connects.
+This package must never use another node's address. It identifies a remote replica by id, and the replica's own node
+opens the connection.
 """

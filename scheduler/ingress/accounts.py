@@ -1,6 +1,6 @@
-"""What became of each request: one record for every one, kept in bounded rings, summed for ever.
+"""The ingress request log: a record of each request in bounded ring buffers, and totals since startup.
 
-Failures have a ring of their own, so that a busy hour of successes doesn't push out the one that somebody asks about.
+Failed requests have their own buffer, so that heavy successful traffic does not evict them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ FAILED_MAX = 2_000
 
 
 class End(StrEnum):
-    """How a request ended, as its client could tell."""
+    """The outcome of a proxied request, from the client's point of view."""
 
     SERVED = "served"
     UPGRADED = "upgraded"  # a WebSocket, and it is over
@@ -42,7 +42,7 @@ BY_CLIENT = frozenset((End.CLIENT_GONE, End.REFUSED))
 
 @dataclass(slots=True)
 class RequestRecord:
-    """One request's account. Not frozen: that costs 2 µs a request."""
+    """The log record of one proxied request. It is not frozen, because that would cost 2 µs per request."""
 
     at_ms: int
     app: str
@@ -61,7 +61,7 @@ class RequestRecord:
 
 @dataclass(frozen=True, slots=True)
 class IngressStatistics:
-    """Sums since the start, but for `in_flight`."""
+    """The ingress's request counters since startup, and the number of requests now in flight."""
 
     requests: int
     in_flight: int
@@ -72,7 +72,7 @@ class IngressStatistics:
 
 
 class Accounts:
-    """The log and its sums."""
+    """Records the ingress's recent and failed requests, and keeps running totals."""
 
     def __init__(self, *, recent_max: int = RECENT_MAX, failed_max: int = FAILED_MAX) -> None:
         self._recent: deque[RequestRecord] = deque(maxlen=recent_max)

@@ -1,19 +1,19 @@
-"""Choosing a replica: power of two choices by what each has in flight, and by its latency where that differs much.
+"""Load balancing by the power of two choices, weighted by requests in flight and by latency.
 
-Two replicas are drawn and the cheaper one is asked, which avoids both the herd (all asking the one that looks best)
-and the blindness of taking turns. A replica costs the requests it would then have in flight; where one takes more than
-twice as long as the other, each costs that much more. Replicas that are alike share evenly, whatever a busy machine
-does to their figures; one that failed is set aside for a moment that doubles, and asked again before the others are
-given up.
+The balancer draws two replicas at random and picks the cheaper one. That considers load, unlike round robin, without
+sending every request to the replica that looks best. The cost is the number of requests in flight, including the new
+one. It is scaled by latency only if the two latencies differ more than twofold, so similar replicas share traffic
+evenly despite noisy measurements. A replica that failed is used only as a last resort, for a period that doubles with
+each failure.
 
-The cost is also multiplied by a factor for the replica's zone and pressure (`scheduler.ingress.factors`). With light
-traffic nothing is in flight, so the smallest difference in that factor would decide every draw and starve a replica.
-Between replicas whose factors differ, the new request therefore counts as a random fraction of a request. Of two idle
-replicas, one that costs r times as much then gets 1 / (2r) of the requests.
+The cost is also multiplied by a factor for the replica's zone and its CPU and memory pressure
+(`scheduler.ingress.factors`). With light traffic nothing is in flight, so the smallest difference in that factor would
+decide every draw and starve a replica. Between replicas whose factors differ, the new request therefore counts as a
+random fraction of a request. Of two idle replicas, one that costs r times as much then gets 1 / (2r) of the requests.
 
-Source: Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing" (2001); cost as latency times requests
-in flight, with a decaying average, is Finagle's ("Beyond Round Robin", 2017). Theirs counts a peak at once, ours a
-tenth of it: the requests that a stall holds up are in flight meanwhile, and count by themselves.
+Source: Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing" (2001). Cost as a decaying average of
+latency times requests in flight is from Finagle ("Beyond Round Robin", 2017). Finagle adopts a latency peak
+immediately. Here it has a weight of one tenth, because stalled requests already raise the in-flight count.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from scheduler.ingress.routes import Target
 RETRIES_PERCENT = 20
 
 IN_FLIGHT_MAX = 100
-"""A replica's requests at once (limits page); more would only wait inside it. Those whose answer has begun don't: an
+"""A replica's requests at once; more would only wait inside it. Those whose answer has begun don't: an
 event stream or a WebSocket lasts as long as its page is open."""
 
 DECAY_S = 10.0
@@ -56,7 +56,7 @@ ASIDE_LAST_S = 30.0
 
 @dataclass(slots=True)
 class _Load:
-    """What is known of one replica."""
+    """The balancer's state for one replica: latency estimates, requests in flight and consecutive failures."""
 
     latency_s: float = LATENCY_FLOOR_S
     mostly_s: float = LATENCY_FLOOR_S  # it answers sooner in 95 of 100 cases
@@ -73,7 +73,7 @@ _NEW = _Load()
 
 @dataclass(frozen=True, slots=True)
 class TargetStatistics:
-    """One replica's figures."""
+    """A snapshot of one replica's latency, requests in flight and consecutive failures."""
 
     target: Target
     latency_s: float
@@ -92,10 +92,12 @@ class Score(NamedTuple):
 
 
 class Balancer:
-    """Chooses, and learns from what came of it. Every `begin` is followed by one `end`.
+    """Chooses a replica for each request, and tracks each replica's load, latency and failures.
+
+    Every call of `begin` must be followed by one call of `end` or `release`.
 
     Args:
-        rng: Draws the two.
+        rng: Draws the two candidate replicas.
     """
 
     def __init__(self, rng: random.Random, *, in_flight_max: int = IN_FLIGHT_MAX) -> None:
@@ -234,11 +236,10 @@ def faded(average_s: float, age_s: float) -> float:
 
 @dataclass(slots=True)
 class RetryBudget:
-    """How many retries there may be: a fifth of the requests of the last ten seconds, and a few when there are hardly
-    any.
+    """Limits retries to a fifth of the last ten seconds' requests, plus a small reserve for light traffic.
 
-    Without it, retries turn an overload into an outage that outlives its cause (faults page, metastable overload). What
-    was saved grows with the load, for so does what is under way to a replica when its node dies.
+    Unlimited retries turn an overload into an outage that outlasts its cause (a metastable failure). The budget grows
+    with the load, because so does the number of requests in flight when a node fails.
 
     Source: Finagle's `RetryBudget` (a fifth, ten seconds).
     """

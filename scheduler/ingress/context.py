@@ -42,7 +42,7 @@ WakeApp = Callable[[str], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class IngressConfig:
-    """Names and times of one ingress."""
+    """The host name suffixes, timeouts and limits of one ingress."""
 
     suffixes: tuple[str, ...] = ("localhost",)  # lower case; NAME.SUFFIX is an app's host
     connect_s: float = 5.0  # one request's time to find a replica that takes it; not counted while one has it

@@ -1,7 +1,7 @@
-"""The way round to a replica on a node that others alone reach: through one of them.
+"""Forwards ingress tunnels through a third node when the replica's node is not directly reachable.
 
-One hop and never two: whoever is asked opens an ordinary ingress tunnel, or fails. What arrives at the replica's node
-is checked there as if it had come straight; the helper carries bytes that it does not look at.
+There is at most one intermediate node: it opens an ordinary ingress tunnel or fails, and does not inspect the bytes.
+The replica's node validates a forwarded tunnel like a direct one.
 """
 
 from __future__ import annotations

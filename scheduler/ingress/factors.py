@@ -19,7 +19,7 @@ PRESSURE_FACTOR_MAX = 3.0
 
 
 class Factors(NamedTuple):
-    """The facts about one replica that come from the cluster state and from gossip."""
+    """The inputs that weight a replica's load-balancing cost: its zone, and its CPU and memory use."""
 
     is_other_zone: bool
     cpu_percent: int

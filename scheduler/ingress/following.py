@@ -1,4 +1,4 @@
-"""Keeping the routes fresh: whenever the ledger or gossip says something new, the table is derived again."""
+"""Rebuilds the ingress route table whenever the cluster state or gossip changes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 
 
 class AgreedApps(Protocol):
-    """What of the ledger's state is needed."""
+    """The part of the cluster state that routes are built from: apps, assignments and releases."""
 
     @property
     def apps(self) -> Mapping[str, App]: ...
@@ -32,7 +32,7 @@ class AgreedApps(Protocol):
 
 
 class FollowedLedger(Protocol):
-    """What of `consensus.ledger.ledger.Ledger` is needed."""
+    """The part of `consensus.ledger.ledger.Ledger` that `RouteFollower` uses."""
 
     @property
     def state(self) -> AgreedApps: ...
@@ -40,18 +40,18 @@ class FollowedLedger(Protocol):
 
 
 class FollowedGossip(Protocol):
-    """What of `gossip.service.Gossip` is needed."""
+    """The part of `gossip.service.Gossip` that `RouteFollower` uses."""
 
     def view(self) -> Mapping[NodeId, MemberView]: ...
     def watch(self) -> AbstractContextManager[trio.MemoryReceiveChannel[Any]]: ...
 
 
 class RouteFollower:
-    """Derives the route table and hands it on.
+    """Watches the cluster state and gossip, and publishes a new route table after each change.
 
     Args:
-        own_reports: What this node's runner says right now; gossip would tell it a moment later.
-        publish: Takes each new table.
+        own_reports: Returns the status of the local replicas, which is fresher than their status in gossip.
+        publish: Called with each new table.
         sleepers: Returns the nodes that sleep while they are idle.
     """
 

@@ -1,9 +1,9 @@
-"""A second replica is asked when the first takes longer than the second would have taken.
+"""Hedged requests: also send a request to a second replica once that replica would usually have responded.
 
-With three replicas, one of them on a slow node, one request in three would else wait for it until it is known to be
-slow, and one in a hundred ever after. Whoever begins to answer first is heard; making the connection is part of the
-race, for a slow node is slow at that, too. The other is waited for in the background: what it took is what the
-balancer has to learn. (What the shortcut passes to a replica of this node gets here only if that takes long.)
+Without hedging, one slow replica out of three delays a third of the requests until the balancer learns that it is slow,
+and one in a hundred after that. The first replica to begin responding wins. Connecting is part of the race, because a
+slow node is also slow to connect. The loser is awaited in the background, so that the balancer learns its latency. A
+request on the local fast path is hedged only if its response is late.
 
 Source: Dean and Barroso, "The Tail at Scale" (2013): hedged requests, sent after the 95th percentile.
 """
@@ -39,7 +39,7 @@ LEARN_S = 2.0
 
 @dataclass(slots=True, eq=False)
 class Runner:
-    """A replica that is asked; `upstream` None: it is not reached yet."""
+    """One attempt to send a hedged request to a replica. `upstream` is None until the connection is open."""
 
     target: Target
     head: bytes  # the request, as this replica gets it
@@ -60,7 +60,7 @@ class Runner:
 
 
 class _Race:
-    """The runners of one request, and a wait for what becomes of them."""
+    """The competing attempts of one hedged request, and an event that signals their progress."""
 
     def __init__(self) -> None:
         self.runners: list[Runner] = []
@@ -82,7 +82,7 @@ class _Race:
 
 
 class Hedging:
-    """Asks, compares, and waits for those who lost."""
+    """Races two replicas for a request, and awaits the loser in the background to measure its latency."""
 
     def __init__(self, pool: UpstreamPool, balancer: Balancer, limits: RelayLimits) -> None:
         self._pool = pool

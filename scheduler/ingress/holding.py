@@ -38,7 +38,7 @@ RESERVED_MAX = 32
 
 
 class Refusal(NamedTuple):
-    """The 503 response for a request that was not held, or was held in vain."""
+    """The 503 response for a request that could not be queued, or that got no replica while it was queued."""
 
     end: End
     title: str
@@ -48,7 +48,7 @@ class Refusal(NamedTuple):
 
 
 class Holding:
-    """The queues of one ingress.
+    """The per-app queues of requests that wait for a replica of an autoscaled app.
 
     Args:
         context: The state of the ingress, with the routes of all apps.

@@ -1,6 +1,6 @@
-"""The ingress of one node: its listener, the table of who serves what, and what all its requests share.
+"""A node's reverse proxy for apps: its listener, its route table and the state that its requests share.
 
-Whoever asks for an app asks any node; what becomes of one request is told in `serving`.
+A client can reach an app through any node. `scheduler.ingress.serving` handles the individual request.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class Ingress:
     """Serves every app of the mesh on this node's ingress port, or only the public apps if the node is a gateway.
 
     Args:
-        rng: For the balancer's draws.
-        shed: Why no request is served now, if so.
-        is_tight: Whether memory is, so that there is room for fewer connections.
+        rng: The balancer's source of randomness.
+        shed: Returns the reason for rejecting requests, if the node is shedding load.
+        is_tight: Returns whether memory is low, which lowers the connection limit.
         gateway: Handles the paths under `/.freecloud/`, and makes this the ingress of a gateway.
         serving: The class that serves one request.
     """

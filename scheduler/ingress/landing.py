@@ -1,7 +1,7 @@
-"""Where tunnels of other nodes' ingresses arrive: each leads to the one replica that its header names.
+"""Accepts ingress tunnels from other nodes, and connects each to the local replica that its header names.
 
-The header holds a replica and its assignment's index, never an address, so that a member cannot reach anything else
-of this machine through it (attack 15); a replica that runs here under another assignment is somebody else's.
+The header holds a replica id and an assignment index, never an address, so a peer cannot reach anything else on this
+machine. The tunnel is refused if the replica runs under a different assignment.
 """
 
 from __future__ import annotations

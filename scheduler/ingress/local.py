@@ -1,8 +1,8 @@
-"""The door to this node's replicas: every connection to one passes here, and is counted for as long as it is open.
+"""Opens and counts all ingress connections to this node's replicas.
 
-The node's own ingress and the landing of other nodes' tunnels both come through it, so "no request that this node
-relays is in flight to that replica" can be observed: no connection is open. One at rest counts too; whoever keeps it
-closes it as soon as its routes drop the replica, which is what a replica that leaves waits for.
+Both the local ingress and tunnels from other nodes connect through this module, so a replica without open connections
+has no proxied request in flight. A stopping replica waits for that. Idle pooled connections count too; each pool closes
+them as soon as the replica leaves its route table.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ def _acknowledge(sock: socket.socket) -> None:
 
 
 class LoopbackStream(SocketByteStream):
-    """A connection to an app, which acknowledges at once what it receives.
+    """A loopback connection to an app that acknowledges received data immediately (TCP_QUICKACK).
 
-    An app that writes head and body apart, without TCP_NODELAY, has its kernel hold back the body until the head was
-    acknowledged (Nagle), and ours would do that after 40 ms (delayed acknowledgement). The kernel forgets the option
-    with the next segment sent, hence after every read: 0.4 µs.
+    If an app writes headers and body separately without TCP_NODELAY, Nagle's algorithm holds the body until the headers
+    are acknowledged, and a delayed ACK takes 40 ms. The kernel resets the option with the next segment sent, so it is
+    set after every read, which costs 0.4 µs.
     """
 
     __slots__ = ("_on_closed",)
@@ -72,7 +72,7 @@ class LoopbackStream(SocketByteStream):
 
 
 class ReplicaStream(ReactorStream):
-    """A `LoopbackStream` in the set of the reactor."""
+    """A connection to a local replica, like `LoopbackStream`, that the HTTP server's reactor polls."""
 
     __slots__ = ("_on_closed",)
 
@@ -129,11 +129,11 @@ async def open_loopback(port: int, *, deadline: float, on_closed: Callable[[], N
 
 
 class LocalReplicas:
-    """Connects to replicas of this node, by replica and assignment, and knows when nobody is connected.
+    """Connects to this node's replicas, and counts the open connections so that a replica can be drained.
 
     Args:
-        local_port: (replica id, assignment index) → the port on loopback; None when that isn't what runs here, or it
-            takes nothing new because it is about to end.
+        local_port: Returns the loopback port for a replica id and assignment index, or None if that replica is not
+            running here or is stopping.
     """
 
     def __init__(self, local_port: Callable[[str, int], int | None]) -> None:

@@ -1,7 +1,7 @@
 """Tunnels from an untrusted gateway to a trusted node's ingress, which serves only public apps on them.
 
-A tunnel carries ordinary HTTP requests, one after the other. The trusted node treats them as a stranger's, except that
-it takes the visitor's address from each.
+A tunnel carries ordinary HTTP requests in sequence. The trusted node treats them as requests from the internet, except
+that it accepts the visitor's address that the gateway supplies.
 """
 
 from __future__ import annotations

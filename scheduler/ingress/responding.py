@@ -15,7 +15,7 @@ from scheduler.ingress.routes import PATH_PREFIX, Asked, Redirect, host_name
 
 
 class Responding:
-    """The client's side of one request. `Serving` adds the replicas' side."""
+    """Writes the ingress's own responses to one request, such as errors. The subclass `Serving` adds proxying."""
 
     def __init__(self, context: IngressContext, exchange: Exchange) -> None:
         self._context = context

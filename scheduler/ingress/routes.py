@@ -1,8 +1,8 @@
-"""Which replicas may answer for an app: derived anew from the ledger and gossip whenever either changes.
+"""Builds the route table, which lists the ready replicas of each app, from the cluster state and gossip.
 
-A replica is ready when the ledger assigns it and its node reports *that assignment* as healthy: a report under an
-older assignment's index is about a process that has no business to serve. Whatever is not ready any more
-(assignment gone, report STOPPING, node down) gets no new request; what it is answering it may finish.
+A replica is ready when it is assigned and its node reports that same assignment as healthy. A report with an older
+assignment index describes a stale process, which must not serve. A replica that is unassigned, stopping or on a dead
+node gets no new requests, but may finish those in flight.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ FAILING_RESTARTS = 2
 
 
 class Target(NamedTuple):
-    """One replica as the ingress needs it. Equal targets are the same process in the same role.
+    """A replica that the ingress can route to. Equal targets are the same replica under the same assignment.
 
-    A tuple, which is hashed and compared without a call: a request looks it up ten times.
+    It is a tuple for fast hashing and comparison, because each request looks it up about ten times.
     """
 
     app: str
@@ -46,11 +46,11 @@ class Scaling(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AppRoute:
-    """Who answers for one app.
+    """The replicas that can serve one app.
 
-    `suspected` are ready replicas on nodes that are under suspicion: they are asked when nobody else is left.
-    `coming` are those of living nodes that start, or whose readiness only has not been heard of yet: the ledger's word
-    that an older one goes can be faster than gossip's that the new one is ready.
+    `suspected` lists ready replicas on nodes that SWIM suspects; they are a last resort. `coming` counts replicas on
+    live nodes that are starting or have not reported yet. Requests wait briefly for those, because Raft can deliver the
+    removal of an old replica before gossip reports the new one as ready.
     """
 
     name: str
@@ -84,7 +84,7 @@ class RouteTable:
 
 @dataclass(frozen=True, slots=True)
 class NodeSeen:
-    """What is known of one node: what it says it runs, and how sure we are that it lives."""
+    """The replicas that a node reports through gossip, and whether the node is suspected to be down."""
 
     replicas: tuple[ReplicaReport, ...]
     suspected: bool  # a suspicion is out and nobody has confirmed it yet
@@ -131,7 +131,7 @@ def build_routes(
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """Which app a request is for, and what of its path is not the app's."""
+    """The app that a request's host or path matched, and the path prefix to strip before proxying."""
 
     app: str
     prefix: bytes  # b"" when the app was named by Host
@@ -140,7 +140,7 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class Redirect:
-    """The path names an app and nothing within it; a relative link there would miss the app."""
+    """A redirect from `/apps/NAME` to `/apps/NAME/`, so that relative links resolve inside the app."""
 
     path: bytes
 

@@ -1,8 +1,8 @@
-"""One request for an app: which replica, retry within the rules, how it ends.
+"""Proxies one request to an app: chooses a replica, retries where that is safe, and records the outcome.
 
-Retries: any method as long as no byte was written to a replica, safe methods also when no byte of an answer
-came, one such retry a request and a fifth of all requests, never a body of more than 64 KiB. A connection that fails
-costs nothing, so all replicas may be walked within the deadline.
+Any request can be retried if nothing was written to a replica. Failed connections do not count against the retry
+budget, so every replica may be tried before the deadline. A request with a safe method and a body of at most 64 KiB can
+also be retried if no byte of the response arrived: by default once, and for at most a fifth of all requests.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ SENT_MAX = 3
 
 
 class Serving(Responding):
-    """One request on its way: what was tried, and how it ends."""
+    """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
 
     def __init__(self, context: IngressContext, exchange: Exchange, taken: Taken | None) -> None:
         super().__init__(context, exchange)
@@ -196,7 +196,7 @@ class Serving(Responding):
         self._search_until = trio.current_time() + self._context.config.connect_s
 
     async def _find(self) -> Target | None:
-        """The next replica; while there is none and one is coming, it is waited for (users' pain 19)."""
+        """The next replica; while there is none and one is coming, it is waited for."""
         if self._meter is not None:
             return await self._find_or_hold()
         patience = min(self._search_until, trio.current_time() + self._context.config.hold_s)

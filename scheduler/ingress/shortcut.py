@@ -1,9 +1,8 @@
-"""What most requests are: a safe one without a body, for a replica of this node with a connection at rest.
+"""The ingress fast path, for a GET without a body to a local replica that has an idle pooled connection.
 
-It is passed on from one callback and its answer from another, without waking the task of the client's connection: that
-is a fifth of what the whole way costs. As soon as anything is out of the ordinary (no answer within a second, one that
-is long or broken, a client that has something else to say, a server that drains), the task goes on from there, by the
-rules of `ingress`.
+One callback forwards the request and another the response, without waking the client connection's task. That costs a
+fifth of the normal path. The task takes over on the normal path if anything unusual happens: no response within a
+second, a long or broken response, more data from the client, or a draining server.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ NO_BODY = (Framing.NONE, 0)
 
 
 class Shortcut:
-    """Takes requests for an ingress, whose parts it shares."""
+    """Forwards simple GET requests on the fast path, sharing the ingress's balancer, pool and request log."""
 
     def __init__(
         self,
@@ -100,7 +99,7 @@ class Shortcut:
 
 
 class Taken:
-    """One request for one replica, until its answer has come or the client's task goes on with it."""
+    """A request on the ingress fast path, until its response arrives or the connection's task takes it over."""
 
     __slots__ = (
         "_client",

@@ -1,8 +1,8 @@
-"""The share of a replica's places that requests may hold while their bodies are still on the way.
+"""Limits the share of a replica's request slots that streaming uploads may occupy.
 
-A body too large to be read beforehand is streamed, so its client decides for how long it holds a place. Such uploads
-never get all places. When they have their share, one that lags gives way to a newcomer; else one of an address that has
-more than the newcomer's would; else the newcomer is refused. nginx spools bodies to disk instead, which ends streaming.
+A body that is too large to buffer is streamed, so the client controls how long it holds a slot. When uploads have used
+up their share, a new upload evicts one that is too slow, or else one from an address that has more uploads than the new
+client would have. Otherwise it is refused. nginx spools bodies to disk instead, which prevents streaming.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ REMEMBERED_S = 10.0
 
 
 class Uploads:
-    """Who uploads to which replica.
+    """Tracks the streaming uploads to each replica, and limits their number and bandwidth.
 
     Args:
-        requests: How many of any kind have begun at this ingress.
-        places: Of one replica, for requests of any kind.
-        percent: Of these, for uploads.
-        bytes_a_second: The pace of a crowd.
+        requests: Returns the total number of requests that this ingress has begun.
+        places: The maximum number of concurrent requests per replica.
+        percent: The percentage of `places` that uploads may use.
+        bytes_a_second: The combined rate limit when many uploads compete with other requests.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Connections to replicas: a local one over loopback, one elsewhere through a tunnel of the mesh link.
+"""Connections to replicas: over loopback to a local one, and through a mesh tunnel to a remote one.
 
-A tunnel names replica and assignment, never an address; the node at its end connects to its own replica only, and
-refuses one that runs under another assignment (attack 15).
+A tunnel names a replica and its assignment, never an address. The receiving node connects only to its own replica, and
+refuses if that replica runs under a different assignment.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ IDLE_S = 15.0
 
 
 class Upstreams(Protocol):
-    """The seam between the ingress and whatever carries its bytes."""
+    """The interface through which the ingress opens connections to replicas."""
 
     def is_local(self, target: Target) -> bool:
         """Does this replica run on this node?"""
@@ -57,7 +57,7 @@ class Upstreams(Protocol):
 
 
 class TunnelOpener(Protocol):
-    """What of `mesh.peers.peers.Peers` is needed."""
+    """The part of `mesh.peers.peers.Peers` that opens tunnels to other nodes."""
 
     async def open_tunnel(
         self, node_id: NodeId, kind: str, header: bytes, *, deadline: float, for_guests: bool = False
@@ -65,10 +65,10 @@ class TunnelOpener(Protocol):
 
 
 class MeshUpstreams:
-    """The real ones.
+    """Connects to local replicas over loopback, and to remote replicas through mesh tunnels.
 
     Args:
-        way_round: Who brings a tunnel on to a node that nothing passes to straight; None: the straight way.
+        way_round: Returns the node that forwards tunnels to a given node, or None to connect directly.
     """
 
     def __init__(
@@ -100,10 +100,10 @@ class MeshUpstreams:
 
 
 class UpstreamPool:
-    """Connections to replicas, those at rest kept for the next request that may use one.
+    """A pool of keep-alive connections to replicas.
 
-    A kept connection can be closed by its server at the very moment that a request is written to it. Whether the
-    request was done then is unknown, so `take` is for requests that may be sent twice; others always `open`.
+    An app can close an idle connection just as a request is written to it, leaving the outcome unknown. Only requests
+    that are safe to repeat may therefore reuse a connection with `take`; all others must call `open`.
     """
 
     def __init__(

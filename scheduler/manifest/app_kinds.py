@@ -1,4 +1,4 @@
-"""Reading the manifest keys that say what kind of app it is and what runs beside its replicas."""
+"""Parsing of the manifest keys for an app's kind and for its additional commands, such as cron jobs."""
 
 from __future__ import annotations
 

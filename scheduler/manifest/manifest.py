@@ -1,7 +1,7 @@
-"""What an app is: its manifest, every key with its default, and how it stands in a release.
+"""The app manifest: every key with its default, and the encoding that is stored in a release.
 
-`manifest_reader.parse` reads `app.yaml`; `encode_manifest` and `decode_manifest` are the release's own form,
-versioned, so that a release deployed by an older program means the same under a newer one.
+`scheduler.manifest.manifest_reader.parse` reads `app.yaml`. `encode_manifest` and `decode_manifest` use a versioned
+format, so a release that an older version deployed keeps its meaning after an upgrade.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class AppKind(Enum):
 
 
 class Spread(Enum):
-    """What two replicas of an app should not share, as long as there is a choice."""
+    """The failure domain (zone, node or none) across which an app's replicas are spread where possible."""
 
     ZONE = "zone"
     NODE = "node"
@@ -81,7 +81,7 @@ class Spread(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """What a replica is promised, and what it is held to."""
+    """The CPU, memory and disk that are reserved for each replica, and that also serve as its limits."""
 
     cpu: float = 0.25  # of a core
     memory_bytes: int = 128 * MIB
@@ -90,7 +90,7 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """How a replica shows that it serves; without a path a TCP connection to its port is enough."""
+    """The manifest's health check: an HTTP request for `path`, or a TCP connection if there is no path."""
 
     path: str = ""
     interval_s: float = 2.0
@@ -101,10 +101,10 @@ class Health:
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """How one release takes over from another.
+    """The settings of a rolling update from one release to the next.
 
-    `deadline_s` is the longest time without progress: it begins anew with every replica that becomes healthy, so
-    that a large app rolls out in peace and a broken one is noticed as fast as a small one.
+    `deadline_s` is the longest time without progress. It restarts whenever another replica becomes healthy, so a large
+    app has enough time, and a broken release is detected equally fast at any size.
     """
 
     max_unavailable: int = 0

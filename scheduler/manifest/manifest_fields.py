@@ -1,4 +1,4 @@
-"""Reading one value of a manifest: checked, with its unit, or an error at the place where it stands."""
+"""Parsing and validation of single manifest values and their units. Errors give the line and column."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 class Section:
-    """A mapping of the manifest whose keys are known beforehand.
+    """A YAML mapping in the manifest that has a fixed set of allowed keys.
 
     Args:
-        node: Where it stands.
-        name: The key it stands under, for errors; "" for the whole manifest.
-        known: The keys it may have; any other is refused with the nearest of these.
+        node: The mapping's YAML node.
+        name: The mapping's own key, for error messages; "" for the top level.
+        known: The allowed keys. Any other key is rejected, and the error suggests the closest match.
     """
 
     def __init__(self, node: Node, name: str, known: Collection[str]) -> None:

@@ -1,6 +1,6 @@
-"""From the text of an `app.yaml` to a `Manifest`, key by key.
+"""Parses the text of an `app.yaml` into a `Manifest`.
 
-The first mistake ends the reading: a user corrects from the top, and half of all later ones follow from the first.
+Parsing stops at the first error, because users fix a file from the top and later errors often follow from the first.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""YAML text as a small tree in which every node knows its line and column.
+"""Parses YAML into a small tree whose nodes carry their line and column.
 
-PyYAML composes; nothing is ever constructed from a tag. What a manifest has no use for is refused by name where it
-stands: anchors, aliases and merge keys (the "billion laughs" are made of them), tags, directives, several documents,
-keys given twice (YAML says that is an error, most readers take the last one in silence), deep nesting.
+Only PyYAML's composer is used, so a tag never constructs an object. Features that a manifest does not need are rejected
+with their name and position: anchors, aliases and merge keys (which enable the "billion laughs" attack), tags,
+directives, multiple documents, deep nesting, and duplicate keys (invalid YAML that most parsers accept silently).
 
 Source: YAML 1.1 as PyYAML implements it; positions are counted from 1, as editors do.
 """
@@ -39,7 +39,7 @@ _REFUSED: dict[type[yaml.Token], str] = {
 
 
 class ScalarKind(Enum):
-    """What YAML takes a plain word for; a quoted one is always TEXT."""
+    """The type that YAML infers for an unquoted scalar. A quoted scalar is always TEXT."""
 
     TEXT = "text"
     INTEGER = "an integer"
@@ -58,7 +58,7 @@ _KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class Scalar:
-    """One value, as it was written."""
+    """A YAML scalar with its original text."""
 
     text: str
     kind: ScalarKind
@@ -75,7 +75,7 @@ class Sequence:
 
 @dataclass(frozen=True, slots=True)
 class Mapping:
-    """Keys in the order of the text; each occurs once."""
+    """A YAML mapping with unique keys, in source order."""
 
     entries: tuple[tuple[Scalar, Node], ...]
     line: int

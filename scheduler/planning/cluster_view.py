@@ -1,4 +1,4 @@
-"""Freezing the cluster for one look: the ledger's copies and what gossip says, at one moment."""
+"""Takes a snapshot of the cluster state and the gossip membership for one planning pass."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What a change would lead to, step by step: `--plan`. Pure.
+"""Predicts the steps of a deploy, for `--plan`. No I/O.
 
-The reconciler's own plans are played on a copy of the view, every new replica taken to become healthy at once, until
-nothing is left to do. So it shows the very entries that the leader would propose, in their order; what no plan can
-know is how the new release behaves.
+The reconciler runs repeatedly on a copy of the cluster snapshot until nothing is left to do, assuming that every new
+replica becomes healthy immediately. The result shows the entries that the leader would propose, in order. It cannot
+predict whether the new release works.
 """
 
 from __future__ import annotations

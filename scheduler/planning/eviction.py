@@ -1,4 +1,4 @@
-"""Takes room back from apps that have never run: none of their releases became stable, and no replica serves."""
+"""Reclaims capacity from apps that have never run: none of their releases became stable, and no replica serves."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def eviction_reason(app: str) -> str:
 
 
 class Evictor:
-    """Removes replicas of apps that have never run from the landscape of one plan."""
+    """Evicts replicas of apps that have never run successfully, to free capacity during one planning pass."""
 
     def __init__(self, view: ClusterView, landscape: Landscape) -> None:
         self._view = view

@@ -1,7 +1,7 @@
-"""May this node take this replica? Each filter gives a reason against it, or nothing.
+"""Placement filters. Each returns a reason why a node cannot take a replica, or None.
 
-A filter knows one subject. All of them are asked, the first reason is told: so they stand in the order in which a
-person would want to hear of it.
+Each filter checks one condition. Only the first reason is reported, so the filters are ordered by how useful their
+reasons are to the user.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ HOLDERS_NAMED = 5
 
 @dataclass(slots=True)
 class NodeRoom:
-    """One member as a place for replicas; what is assigned to it grows while a plan is made."""
+    """A node's status and reserved resources, updated as a planning pass places replicas on it."""
 
     member: Member
     facts: NodeFacts
@@ -80,7 +80,7 @@ def empty_room(view: ClusterView, member: Member) -> NodeRoom:
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """What is to be placed."""
+    """A request to place one replica or one-off command of a release on some node."""
 
     app: str
     release: int

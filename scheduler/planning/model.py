@@ -1,7 +1,7 @@
-"""What the reconciler looks at and what it answers; all frozen, so that a plan can be made anywhere and replayed.
+"""The reconciler's input and output types. They are immutable, so a plan can be computed anywhere and replayed.
 
-A `ClusterView` is the ledger and the gossip records at one moment, with the clock of whoever looks. Times are
-seconds on that machine's monotonic clock: nothing here orders by wall time, which may step.
+A `ClusterView` is a snapshot of the cluster state and the gossip records. Times are seconds on the planning node's
+monotonic clock. Nothing is ordered by wall time, which can jump.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ last renewal, and the daemon stops renewing when its ledger copy is 4 s old. Thr
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """What gossip says of a node, as this node heard it."""
+    """A node's SWIM state and latest gossip record, as known to this node."""
 
     state: MemberState
     record: NodeRecord | None
@@ -40,7 +40,7 @@ NOT_HEARD = NodeFacts(MemberState.UNKNOWN, None)
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The last step forward of an app's rollout."""
+    """The highest number of healthy replicas that a rollout has reached, and when it last made progress."""
 
     release: int
     healthy_max: int
@@ -50,7 +50,10 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """A node's absence. A node that was back between two looks is told by its mark, which is another one then."""
+    """The time at which the leader first saw that a node was marked out (declared failed) or removed.
+
+    `mark` identifies the absence. It changes if the node returned and failed again between two planning passes.
+    """
 
     mark: int  # `Out.since_ms`; -1 for a node that is no member any more
     at: float
@@ -58,7 +61,7 @@ class Gone:
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """A release failed on a node: since when that is known, and what was said of its replica there."""
+    """A release's failure on one node: when the leader first saw it, and the status that the replica reported."""
 
     at: float
     replica_id: str
@@ -68,7 +71,7 @@ class Trouble:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """An app whose deploys have all failed lost a replica, and gets no new one for a while."""
+    """A pause in placing replicas of an app whose deploys have all failed, begun when one of them is unassigned."""
 
     until: float
     request: tuple[int, int, int]  # the release, the number of replicas and the last restart; a change ends the pause
@@ -84,9 +87,9 @@ class FirstFailure:
 
 @dataclass(frozen=True, slots=True)
 class Sightings:
-    """What this leader has seen, and since when by its own clock; see `scheduler.planning.timers`.
+    """The events that the current leader has observed, timed on its own clock; see `scheduler.planning.timers`.
 
-    A new leader knows nothing of before and therefore waits from the moment it began: too long is safe.
+    A new leader has no history, so its timers start when it takes over. That can only lengthen a wait, which is safe.
     """
 
     led_since: float
@@ -107,7 +110,7 @@ LONG_SEEN = Sightings(led_since=-inf)
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """Everything that `reconcile` may know."""
+    """A snapshot of the cluster state, gossip and the leader's timers: the complete input of `reconcile`."""
 
     now: float
     apps: Mapping[str, App]
@@ -197,7 +200,7 @@ def is_first_start(report: ReplicaReport) -> bool:
 
 
 class Condition(Enum):
-    """How a replica is, for whoever wants to take it away; the better ones later."""
+    """A replica's condition, ordered from worst to best. The planner removes the worst replicas first."""
 
     GONE = 0  # its node is out or no member
     FAILED = 1  # its node gave up
@@ -227,7 +230,7 @@ def condition_of(view: ClusterView, assignment: Assignment) -> Condition:
     """How the replica of this assignment is, as far as the ledger and gossip tell.
 
     DOWN is UNSEEN here: what gossip calls down may be on the other side of a cut, serving; only the ledger's out
-    makes it GONE (DESIGN idea 1).
+    makes it GONE.
     """
     if view.is_gone(assignment.node):
         return Condition.GONE
@@ -244,7 +247,7 @@ def condition_of(view: ClusterView, assignment: Assignment) -> Condition:
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """One assignment, judged."""
+    """A replica's assignment and condition, whether it runs the current release, and whether it must move."""
 
     assignment: Assignment
     condition: Condition
@@ -254,7 +257,7 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """Why something is done, or isn't; about an app, for a person."""
+    """A message for the user that explains a scheduling decision about an app."""
 
     app: str
     text: str
@@ -262,7 +265,10 @@ class Reason:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to propose, in this order, and why; `next_check_s` is when to look again if nothing changes before."""
+    """The Raft entries to propose, in order, and the reasons for them.
+
+    `next_check_s` says when to plan again if nothing changes earlier.
+    """
 
     entries: tuple[Entry, ...] = ()
     reasons: tuple[Reason, ...] = ()

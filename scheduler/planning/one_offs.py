@@ -110,7 +110,7 @@ def _describe_missed(schedule: str, after_ms: int, last_ms: int) -> str:
 
 
 class RunPlanner:
-    """Collects the entries about runs for one call of `reconcile`."""
+    """Collects the Raft entries for release commands and cron jobs during one call of `reconcile`."""
 
     def __init__(self, view: ClusterView, landscape: Landscape, evictor: Evictor, manifests: Manifests) -> None:
         self._view = view

@@ -1,6 +1,6 @@
-"""Where does a replica go? Filters say where it may, spread says among which zones and nodes, scores choose.
+"""Chooses a node for a replica: filter the nodes, prefer the best spread over zones and nodes, then rank by score.
 
-Source: the two steps of Nomad's scheduler (feasible, then rank); spread as a rule instead of a score.
+Source: the two steps of Nomad's scheduler (feasible, then rank). Here, spread is a rule instead of a score.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Placed:
 
 @dataclass(frozen=True, slots=True)
 class Unplaced:
-    """Nowhere: the reason of each node, by name."""
+    """The result when no node can take a replica: each node's name, and the reason it was rejected."""
 
     refusals: tuple[tuple[str, str], ...]
 
@@ -41,11 +41,11 @@ class Unplaced:
 
 
 class Landscape:
-    """All members as places, with what is assigned to each; it follows the plan as the plan grows.
+    """The resources reserved on every node, updated as one planning pass adds and removes replicas.
 
     Args:
-        view: What is looked at.
-        resources: What a replica of each release needs, by (app, release).
+        view: The cluster snapshot to start from.
+        resources: The resources that one replica needs, by (app, release).
     """
 
     def __init__(self, view: ClusterView, resources: Mapping[tuple[str, int], Resources]) -> None:

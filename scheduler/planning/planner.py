@@ -1,4 +1,4 @@
-"""One node's looks at the cluster while it leads: what it has seen so far, and the next plan. Pure."""
+"""The leader's per-term planner, which updates its timers and computes the next scheduling plan. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Reign:
-    """Remembers from look to look, for as long as the same node leads in the same term.
+    """Computes the leader's scheduling plans, and keeps its timers between them for one Raft term.
 
     Args:
         rebalance_after_s: The time for which a node must be up before replicas move to it; 0 starts no moves.

@@ -56,7 +56,7 @@ class _Backoff:
 
 
 class _Ages(Generic[K]):
-    """Tracks since when each key has been present at every look."""
+    """Tracks how long each key has been continuously present across planning passes."""
 
     def __init__(self) -> None:
         self.since: dict[K, float] = {}

@@ -1,11 +1,11 @@
-"""What is wanted against what is: the ledger entries that bring the two together, with a reason for each.
+"""Compares the desired and actual state of all apps, and returns the Raft entries that reconcile them, with reasons.
 
-`reconcile` is pure: the same view gives the same plan, on the leader (which proposes it), for `--plan` (which shows
-it) and in tests. It acts in small steps and looks again: every entry of a plan is right by itself, so that a plan
-which ends half-way, or lands on a newer state and is refused there, leaves nothing to clean up.
+`reconcile` is pure: the same snapshot gives the same plan on the leader, for `--plan` and in tests. It takes small
+steps, and every entry is valid on its own. A plan that is interrupted, or rejected because the state has changed,
+therefore needs no cleanup.
 
-What it never does: move anything because gossip calls a node down (only the ledger's out counts), start an exclusive
-replica while another may run, take away a healthy replica that is needed.
+It never moves a replica just because gossip reports a node as down; the node must be marked out through Raft. It never
+starts an exclusive replica while another may be running, and never removes a healthy replica that is still needed.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def reconcile(view: ClusterView) -> Plan:
 
 @dataclass(slots=True)
 class _Draft:
-    """A plan in the making; lives within one call of `reconcile`."""
+    """The plan under construction during one call of `reconcile`."""
 
     view: ClusterView
     landscape: Landscape = field(init=False)
@@ -131,7 +131,7 @@ def _manifests(view: ClusterView, draft: _Draft) -> Mapping[tuple[str, int], Man
 
 
 class _AppPlan:
-    """One app within a draft."""
+    """Plans the changes for one app, and adds them to the plan under construction."""
 
     def __init__(self, draft: _Draft, app: App, manifest: Manifest, assignments: list[Assignment]) -> None:
         self._draft = draft

@@ -1,13 +1,14 @@
-"""The next step of one app: which replicas go now, how many may come, and what is to be said of the release.
+"""Computes an app's next rollout step: the replicas to stop and start, and whether the release is stable or failed.
 
-One rule serves rollouts, drains, moves and scaling alike. A replica is *good* if it is of the wanted release and may
-stay where it is; the *others* have to go. With n wanted:
+One rule covers rollouts, drains, moves and scaling. A replica is *good* if it runs the desired release and may stay on
+its node. All others must be replaced. With n desired replicas:
 
-    start   at most  n + max_surge - live          new ones, as far as good ones are missing
-    stop    at most  live - (n - max_unavailable) - (good ones that are not healthy yet)      of the others,
-            the worst first, and a healthy one only if n - max_unavailable healthy ones remain without it
+    start   the missing good replicas, but at most  n + max_surge - live
+    stop    at most  live - (n - max_unavailable) - (good replicas that are not healthy yet)  of the others,
+            the worst first, and a healthy one only if n - max_unavailable healthy replicas remain
 
-so the new one proves itself before an old one goes, and a release that never becomes healthy takes nothing away.
+So a new replica becomes healthy before an old one is stopped, and a release that never becomes healthy does not
+displace the old one, except as `max_unavailable` allows.
 
 Source: Kubernetes' rolling update (`scaleDownOldReplicaSetsForRollingUpdate`, `cleanupUnhealthyReplicas`).
 """
@@ -106,7 +107,7 @@ def next_step(app: App, manifest: Manifest, replicas: Sequence[Replica], zones: 
 
 
 class _Count:
-    """Live and healthy replicas as removals go on."""
+    """Counts the live and healthy replicas that remain while a rollout step chooses replicas to remove."""
 
     def __init__(self, live: Sequence[Replica], floor: int) -> None:
         self.live = len(live)

@@ -1,7 +1,7 @@
-"""How well would this node do? Each score is 0 to 1; placement takes the highest weighted sum.
+"""Placement scores. Each rates a node from 0 to 1, and the node with the highest weighted sum wins.
 
-Spread is no score: it is decided before (see `scheduler.planning.placement`), so that no amount of free memory puts two
-replicas into one zone while another stands empty.
+Spread is decided before scoring (see `scheduler.planning.placement`), so that no amount of free memory puts two
+replicas in one zone while another zone has none.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""What a leader remembers between two looks at the cluster: since when, by its own clock.
+"""The leader's scheduling timers, such as how long a node has been gone or a rollout has made no progress.
 
-The ledger says *what* is agreed; how long something has been so is measured here, on one monotonic clock, because the
-ledger's times are wall times and may step. Nothing here is shared or stored: a new leader starts empty and
-so waits its full time again, which is the safe side of every rule that uses it.
+Durations are measured on the leader's monotonic clock, because the cluster state holds wall times, which can jump. The
+timers are neither replicated nor stored. A new leader restarts them, which only lengthens waits and is safe.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ HTTP_SERVICE = {
 
 
 class Fly(FlyAccount, NodeHost):
-    """A service's id is the name of its app."""
+    """The adapter that runs nodes at Fly.io. A service's id is the name of its Fly.io app."""
 
     poll_s_max = 5.0
 

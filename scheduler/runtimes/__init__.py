@@ -1,7 +1,9 @@
-"""How one run of an app comes to life and ends, behind one seam.
+"""Starting, sandboxing and stopping app processes.
 
-Entry classes: `runtime.Runtime` (the seam), `process.ProcessRuntime` (a command under a shim in a sandbox).
+`scheduler.runtimes.runtime.Runtime` is the interface. `scheduler.runtimes.process.ProcessRuntime` implements it by
+running a sandboxed command under a shim, a small supervisor process. A runtime knows nothing about the cluster state,
+other nodes or restarts.
 
-A runtime knows nothing of the ledger, of other nodes or of restarts. `shim.py`, `shim_run.py` and what they import
-run in a process of their own, on the standard library alone; `confine.py` also inside sandboxes.
+`shim.py`, `shim_run.py` and their imports run in a separate process with only the standard library. So does
+`confine.py`, which also runs inside sandboxes.
 """

@@ -1,14 +1,15 @@
-"""Control groups: memory, processes and processor shares of a replica, where this daemon may make groups (attack 39).
+"""Limits a replica's memory, process count and CPU share with cgroups, if the daemon may create them.
 
-Root usually may; others where the service manager delegated a subtree to them. Where neither is so, what remains are
-the limits of `confine.py` (processes, descriptors, file size) and the shim's own eye on memory (`shim_memory.py`).
+Root usually may, and other users need a subtree delegated by the service manager. Without cgroups, only the rlimits of
+`confine.py` (processes, descriptors, file size) and the memory polling of `shim_memory.py` apply.
 
     version 1   /sys/fs/cgroup/<controller>/<own path>/freecloud-<seed>/<replica>/
-                for the processor freecloud-<seed>.<replica>/: what is idle (`shim_share.py`) gives way at once to its
-                own level of the tree alone, and there the daemon is
+                The cpu controller uses freecloud-<seed>.<replica>/, on the daemon's level of the tree, because an
+                idle group (`shim_share.py`) is preempted immediately only by its siblings.
     version 2   <delegated group>/freecloud-<seed>/<replica>/; `cgroups_v2.py` finds the delegated group
 
-Processor time is a share, not a quota: a replica may use what nobody else wants, and gets its part when all do.
+CPU time is a share, not a quota: a replica may use spare CPU, and gets its share under contention.
+
 Source: the kernel's admin-guide, `cgroup-v1/` and `cgroup-v2.rst`.
 """
 
@@ -35,13 +36,13 @@ SHARES_OF_A_CORE_V1, WEIGHT_OF_A_CORE_V2 = 1024, 100
 
 @dataclass(frozen=True, slots=True)
 class ControlGroups:
-    """Where this node's replicas have their groups.
+    """Creates and removes the cgroups of this node's replicas.
 
     Args:
-        roots: A folder for each controller, `v2` where one folder stands for all.
-        subtree: The version 2 subtree behind the root `v2`.
+        roots: The parent directory for each controller, or a single entry `v2` for the unified hierarchy.
+        subtree: The cgroup v2 subtree that the entry `v2` refers to.
         reason: Why a controller is missing; "" if none is.
-        cure: What the node's owner can do about that; may be empty.
+        cure: Advice for the node's owner on enabling the missing controller; may be empty.
     """
 
     roots: tuple[tuple[str, Path], ...]

@@ -1,4 +1,4 @@
-"""The manifest's `command` as something to execute: a shell line, because people write `$PORT` in it. Pure."""
+"""Turns the manifest's `command` into a shell invocation, so that variables such as `$PORT` expand. No I/O."""
 
 from __future__ import annotations
 

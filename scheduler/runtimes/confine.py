@@ -1,29 +1,29 @@
-"""The last steps between a shim and an app: become less and less, then exec (attack 34).
+"""Drops privileges and applies sandbox restrictions, then execs the app.
 
-Run as `python -I -S confine.py OPTIONS COMMAND…`, with OPTIONS a JSON object; every key is optional. It runs once or
-twice on the way to an app: outside the sandbox (control groups, the daemon's own limits), then inside it (the app's
-uid, its limits, its environment). One file without neighbours, because it is mounted into sandboxes by itself.
+Run as `python -I -S confine.py OPTIONS COMMAND…`, where OPTIONS is a JSON object whose keys are all optional. It runs
+up to twice per start: outside the sandbox (cgroups, the daemon's own limits), then inside it (the app's uid, limits and
+environment). It imports nothing from the project, because only this file is mounted into sandboxes.
 
-    daemonise     fork, leave the session and the daemon's own scheduling, become the subreaper of orphans, exec; the
-                  first process ends at once
-    death_signal  die when the shim dies; asked for after the change of user, which would clear it
+    daemonise     fork, start a new session, drop the daemon's scheduling settings, become a subreaper, then exec;
+                  the parent exits immediately
+    death_signal  exit when the supervising shim dies; set after the change of user, which would clear it
     cgroups       control groups to enter
     mounts        {"tmpfs": {path: options}, "read": [paths], "write": [paths], "files": {path: source}}: new mount and
                   IPC namespaces with these empty directories, these paths restored in them, and these files replaced
     sticky        directories to make writable by every user, like /tmp
-    cwd, umask    where to start, what new files are denied
+    cwd, umask    the working directory and the file creation mask
     rlimits       {"nproc": 512, "nofile": 1024, …}
-    oom_score     who goes first when memory runs out: never the daemon
-    uid, gid      whom to become, without supplementary groups
-    drop_capabilities   all of them, also those that root would get back with exec
-    landlock      {"read": [paths], "write": [paths]}: nothing else of the file system, no signals to outsiders
-    scoped        no abstract unix sockets and no signals of outsiders, by Landlock alone
-    seccomp       "base", or "no-unix": also no unix sockets, where the daemon's own could be reached by its path
-    no_sysv_shm   no System V shared memory, where the app shares its user and IPC namespace with others
-    listen_at     no TCP port but this one and what the kernel chooses, and no connection without `connect`
-    sockets_fd    internet sockets are made by the shim (`shim_sockets.py`), which is told of each by what is sent here
+    oom_score     the OOM score adjustment, so that the kernel kills the app before the daemon
+    uid, gid      the user and group to switch to, without supplementary groups
+    drop_capabilities   drop all capabilities, including those that root would regain on exec
+    landlock      {"read": [paths], "write": [paths]}: deny all other paths, and signals to outside processes
+    scoped        use Landlock scoping to deny abstract unix sockets and signals outside the sandbox
+    seccomp       "base", or "no-unix" to deny unix sockets too, if the path of the daemon's socket is reachable
+    no_sysv_shm   deny System V shared memory, if the app shares its user and IPC namespace with others
+    listen_at     allow binding only this TCP port and ephemeral ones, and connecting only through `connect`
+    sockets_fd    send the seccomp listener over this socket, so that `shim_sockets.py` creates the internet sockets
     attached      "pipes" or "terminal": a user's command; with "terminal", stdin becomes the controlling terminal
-    close_from    the lowest descriptor to close (3): nothing of the daemon's stays open in an app
+    close_from    the lowest descriptor to close (default 3), so that the app inherits none of the daemon's
     env_fd        take the environment from this descriptor (JSON) instead of inheriting one
     env_defaults  variables to set unless that environment has them
 
@@ -355,7 +355,7 @@ def landlock_abi() -> int:
 
 
 def restrict_calls(*, no_unix: bool, sockets_fd: int | None, supervised: bool, no_sysv_shm: bool) -> None:
-    """A seccomp filter that refuses what no app needs and escapes are made of (attack 34)."""
+    """A seccomp filter that refuses what no app needs and escapes are made of."""
     machine = os.uname().machine
     if machine not in MACHINES:
         if no_unix or sockets_fd is not None:

@@ -1,7 +1,7 @@
-"""Reading what apps wrote, while they run and after (users' pain 12): the shim writes, `shim_log.py` says how.
+"""Reads the log files of running and stopped apps. `scheduler.runtimes.shim_log` writes them and defines the format.
 
-A log belongs to a replica, not to a run: restarts append. It lives outside the replica's own folder, which the app
-can write to, and stays for a day after the replica is gone.
+Each replica has one log, to which restarts append. The log is outside the folder that the app can write to, and is kept
+for a day after the replica is removed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ LOG_FILE_BYTES_MAX = 10 * 1024 * 1024
 LOG_LINE_BYTES_MAX = 16 * 1024
 LOG_BYTES_PER_S = 1024 * 1024
 LOG_BURST_BYTES = 8 * 1024 * 1024
-"""Beyond these an app waits at its own pipe: a flood costs the flooder, not its neighbours (attack 39)."""
+"""Beyond these an app waits at its own pipe: a flood costs the flooder, not its neighbours."""
 
 KEPT_AFTER_END_S = 24 * 3600
 ENDED_LOGS_MAX = 20
@@ -38,7 +38,7 @@ BUILD_DONE, BUILD_STOPPED = "starting the app", "cannot start the app: "
 
 @dataclass(frozen=True, slots=True)
 class LogRecord:
-    """One line, or a piece of a very long one."""
+    """One line of an app's log, or a fragment of a very long line."""
 
     at_ms: int
     stream: str  # "stdout" | "stderr" | "freecloud": the shim's own word
@@ -48,7 +48,7 @@ class LogRecord:
 
 @dataclass(frozen=True, slots=True)
 class LogPosition:
-    """Where a reader stands. The file is known by its inode, because rotation changes its name."""
+    """A read position in a log. The file is identified by its inode, because rotation changes its name."""
 
     inode: int
     offset: int
@@ -85,7 +85,7 @@ def parse_record(line: bytes) -> LogRecord | None:
 
 
 def escape_controls(text: str) -> str:
-    """The text as a terminal may show it: no escape sequence, carriage return or bidirectional trick (attack 47)."""
+    """The text as a terminal may show it: no escape sequence, carriage return or bidirectional trick."""
     return "".join(
         character if character.isprintable() or character == "\t" else _escape(character) for character in text
     )

@@ -1,4 +1,4 @@
-"""What a node's runner writes to its disk and what other nodes ask of it: records of replicas, logs, tunnels."""
+"""The on-disk records of replicas, and the messages between nodes for app logs, exec and ingress tunnels."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STEP_BEGIN, STEP_END = "==> ", "<== "
 
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
-    """How to tell whether a replica serves; without a path a TCP connection has to do."""
+    """A replica's health check: an HTTP request for `path`, or a TCP connection if there is no path."""
 
     path: str  # "": TCP connect
     interval_s: float
@@ -97,7 +97,7 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
 )
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:
-    """A replica's own file in its folder: what a restarted daemon needs to find it again."""
+    """The record in a replica's folder that lets a restarted daemon find and adopt the replica."""
 
     plan: ReplicaPlan
     run_id: str  # of the newest run; written before it is started
@@ -133,7 +133,10 @@ class LogLines:
 @RUNTIME.message("runner.tunnel")
 @dataclass(frozen=True, slots=True)
 class TunnelTo:
-    """The header of an ingress tunnel: a replica and the assignment that made it, never an address (attack 15)."""
+    """The header of an ingress tunnel: the target replica and its assignment index.
+
+    It holds no address, so a peer cannot use the tunnel to reach arbitrary ports.
+    """
 
     replica_id: str
     assignment_index: int
@@ -142,7 +145,7 @@ class TunnelTo:
 @RUNTIME.message("runner.round")
 @dataclass(frozen=True, slots=True)
 class TunnelRound:
-    """The header of an ingress tunnel to somebody who shall bring it on to this node."""
+    """The header of an ingress tunnel that the receiver must forward to a replica on `node`."""
 
     node: NodeId
     to: TunnelTo
@@ -160,7 +163,7 @@ class ExecRequest:
 @RUNTIME.message("runner.exec-output")
 @dataclass(frozen=True, slots=True)
 class ExecOutput:
-    """Lines that it wrote; in the last message of all, how it ended."""
+    """Output lines of an `apps exec` command. The final message carries the exit code."""
 
     lines: tuple[LogLine, ...]
     exit_code: int | None  # as a shell tells it: 128 and the number for a signal

@@ -1,7 +1,8 @@
-"""The runtime `process`: a command on this machine, under a shim, within a sandbox.
+"""The `process` runtime: runs a sandboxed command on this machine under a shim, a small supervisor process.
 
-The daemon's side of `shim.py`: starts it, speaks to its control socket, finds it again after a restart, and sweeps up
-when a shim itself was killed. A run is named by its folder and id; its processes by pid, start time and boot.
+This is the daemon's side of `shim.py`. It starts the shim, uses its control socket, reconnects after a daemon restart,
+and cleans up if the shim is killed. A run is identified by its folder and id, and a process by its pid, start time and
+boot id.
 """
 
 from __future__ import annotations
@@ -45,12 +46,12 @@ STOP_SPARE_S = 10.0
 
 
 class ProcessRuntime:
-    """Starts commands under shims.
+    """Starts each sandboxed command under its own supervisor process (a shim).
 
     Args:
-        sandbox: The rung of the ladder that this machine has, probed at start.
-        groups: The control groups that this daemon may make.
-        python: The interpreter for the shims; the daemon's own.
+        sandbox: The sandbox level that the probe at startup selected.
+        groups: The cgroups that this daemon may create.
+        python: The interpreter for the shims, which is the daemon's own.
     """
 
     def __init__(
@@ -168,7 +169,7 @@ class ProcessRuntime:
 
 @dataclass(slots=True)
 class ProcessRun:
-    """One run under a shim; holds no connection, so it may be forgotten at any time."""
+    """A handle to a command that runs under a shim. It holds no connection, so it can be dropped at any time."""
 
     _folder: Path
     _facts: RunFacts
@@ -320,7 +321,7 @@ async def _ask(folder: Path, run_id: str, request: dict[str, Any]) -> dict[str, 
 
 
 class _Lines:
-    """JSON objects, one a line, over the control socket."""
+    """Newline-delimited JSON over a shim's control socket."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream

@@ -1,9 +1,9 @@
 # ruff: noqa: PTH116, PTH123, PTH208
 # `pathlib` would double what a shim weighs.
-"""What the kernel says of processes: who is who, and since when.
+"""Reads process information, such as start times, from /proc.
 
-A process is named by its pid *and* its start time, within one boot of the machine; a pid alone may be a stranger's.
-Imported by the shim: only `os` and `time`, and no `pathlib`.
+Pids are reused, so a process is identified by its pid and start time within one boot of the machine. The shim imports
+this module, so it uses only `os` and `time`, and not `pathlib`.
 """
 
 from __future__ import annotations

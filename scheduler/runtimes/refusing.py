@@ -1,4 +1,4 @@
-"""The runtime of a node on which no sandbox works and whose owner did not say `--unsandboxed`: it runs nothing."""
+"""A runtime that refuses to run apps, used if no sandbox works and the node was started without `--unsandboxed`."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The seam between a replica and what runs it: a process here, later a container or another scheduler.
+"""The interface between a replica and the backend that executes it, currently a local process.
 
-A `Runtime` starts a *run*: one life of one command, from start to exit. It never restarts anything: back-off, health
-and giving up belong to `scheduler/agent/replica.py`. A run outlives the daemon that started it and is found again by
-`adopt`. What a runtime must never know: the ledger, gossip, and where else the app runs.
+A `Runtime` starts a *run*: one execution of one command, from start to exit. It never restarts anything;
+`scheduler.agent.replica` handles health, backoff and giving up. A run outlives the daemon that started it, and the next
+daemon finds it with `adopt`. A runtime must not depend on the cluster state, gossip or the app's other replicas.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def oom_message(limit_bytes: int | None, advice: str = MEMORY_ADVICE) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ResourceLimits:
-    """What one replica may use; a runtime enforces what its platform can, and `Runtime.enforced` says what that is."""
+    """The resource limits of one replica. A runtime enforces those that its platform supports."""
 
     cpu: float  # cores
     memory_bytes: int
@@ -57,7 +57,7 @@ class ResourceLimits:
 
 @dataclass(frozen=True, slots=True)
 class Allowance:
-    """Those of a replica's limits that its node's owner sets, and not its manifest."""
+    """The per-replica limits set by the node's owner rather than the manifest: processes, descriptors and log sizes."""
 
     pids: int = PIDS_MAX
     descriptors: int = DESCRIPTORS_MAX
@@ -142,7 +142,7 @@ class RunExit:
 
 @dataclass(frozen=True, slots=True)
 class RunFacts:
-    """What is known of a run, by its shim's word or by the record that the shim left."""
+    """The pids, start times and exit status of a run, as reported by its shim or read from the shim's record."""
 
     run_id: str
     shim_pid: int
@@ -162,7 +162,7 @@ class RunFacts:
 
 
 class Run(Protocol):
-    """One run, seen from the daemon. Forgetting the object never ends the run."""
+    """The daemon's handle to one execution of a command. Dropping the handle does not stop the command."""
 
     @property
     def facts(self) -> RunFacts:

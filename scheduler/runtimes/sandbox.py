@@ -1,20 +1,20 @@
-"""What stands between an app and this machine: the sandbox levels in fallback order (attacks 34 and 35).
+"""The sandbox levels that isolate an app from this machine, in fallback order.
 
-    bubblewrap   its own view of the file system, processes, IPC and host name; under root also its own uid
-    uid          its own uid, under root alone, where namespaces are not to be had (most containers)
-    landlock     the daemon's uid, but only named paths, no signals to outsiders, no unix sockets
-    none         nothing; only for a node whose owner started it with --unsandboxed
+    bubblewrap   private file system, process, IPC and host name namespaces; also its own uid if the daemon is root
+    uid          its own uid; needs root, and is used where namespaces are unavailable (most containers)
+    landlock     the daemon's uid, with only listed paths, no signals to outside processes and no unix sockets
+    none         no isolation; only if the node was started with --unsandboxed
 
 Where the kernel allows a mount namespace, the uid and landlock levels use one to give the app its own /dev/shm, passwd,
 group and hosts, as bubblewrap does.
 
-A rung only turns a `Launch` into a command line: the work is done by `bwrap` and `confine.py` after the shim has
-spawned them. No rung is believed in: `sandbox_probe.py` runs each before it is used.
+This module only turns a `Launch` into a command line. `bwrap` and `confine.py` apply the restrictions after the shim
+has spawned them. `sandbox_probe.py` tests each level before it is used.
 
-The network is the same on every rung: an app can be reached at its own port, and reaches whatever is far, but nothing
-of this machine and no metadata address (`socket_rules.py`, `shim_sockets.py`, `shim_connects.py`); abstract unix
-sockets are closed by an empty network namespace, by Landlock's scope, or with all unix sockets. Where the kernel cannot
-do it (before 5.9), a rung is named with "open network".
+The network rules are the same at every level. An app accepts connections on its own port and can reach remote hosts,
+but not this machine or cloud metadata addresses (see `scheduler.runtimes.socket_rules` for the exceptions). Abstract
+unix sockets are blocked by an empty network namespace, by Landlock scoping, or by denying all unix sockets. If the
+kernel cannot enforce the rules (before Linux 5.9), the level's name includes "open network".
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Rung(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Interpreter:
-    """A Python that apps can run on this rung."""
+    """A Python interpreter that is usable inside the sandbox."""
 
     path: Path
     prefix: Path  # what must be readable for it
@@ -73,22 +73,22 @@ class Interpreter:
 
 @dataclass(frozen=True, slots=True)
 class Sandbox:
-    """One rung, ready to be used.
+    """A sandbox level as configured for this machine. It builds the command line that confines an app.
 
     Args:
-        rung: Which.
-        seed: Tells this node's uids from those of another node on the same machine.
-        interpreter: What `python` means to an app, and what runs `confine.py` inside.
-        shim_python: The daemon's interpreter, for the stage outside.
-        bwrap: Path of bubblewrap, on its rung.
-        sized_tmp: Whether this bubblewrap can bound a tmpfs.
-        brokered: Whether the shim makes the app's internet sockets.
-        scoped: Whether this kernel's Landlock can close abstract unix sockets.
-        supervised: Whether the shim makes the app's connections as well, for want of a filter on TCP sockets.
-        own_network: Whether bubblewrap gives an empty network namespace, which closes them, too.
+        rung: The sandbox level.
+        seed: Separates this node's app uids from those of another node on the same machine.
+        interpreter: The Python that runs apps and `confine.py` inside the sandbox.
+        shim_python: The daemon's interpreter, which runs `confine.py` outside the sandbox.
+        bwrap: The path of bubblewrap, at the bubblewrap level.
+        sized_tmp: Whether this bubblewrap can limit the size of a tmpfs.
+        brokered: Whether the shim creates the app's internet sockets.
+        scoped: Whether this kernel's Landlock can block abstract unix sockets.
+        supervised: Whether the shim also performs the app's `connect` calls, because it cannot filter TCP sockets.
+        own_network: Whether bubblewrap creates an empty network namespace, which also blocks abstract unix sockets.
         own_mounts: Whether the uid or landlock level can create a mount namespace.
         users: Assigns the apps' uids where the derived ones are not mapped.
-        shared_user: Whether apps under bubblewrap keep the uid of a root daemon, which has no other to give them.
+        shared_user: Whether apps under bubblewrap keep the uid of a root daemon, because no other uid is available.
     """
 
     rung: Rung

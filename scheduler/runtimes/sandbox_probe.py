@@ -1,8 +1,8 @@
-"""Which rung of the ladder this machine really has: each is run, not believed.
+"""Finds the strongest sandbox level that works on this machine by testing each one.
 
-A probe is a run like any app's, under a shim, of a small script that tries what an app must not: read a file of the
-daemon's, reach its sockets; and what an app must be able to: write its own folder, listen at its own port. The first
-rung that holds is used, with the network closed if it can be.
+The probe runs a small script the way an app is run. The script must be unable to read the daemon's files or reach its
+sockets, and must be able to write to its own folder and listen on its own port. The first level that passes is used,
+with network filtering if that works too.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ for address in ("127.0.0.1", "::ffff:127.0.0.1") if closed else ():
 
 @dataclass(frozen=True, slots=True)
 class Probed:
-    """What the ladder gives here."""
+    """The result of probing the sandbox levels: the selected sandbox, if any, and why other levels failed."""
 
     sandbox: Sandbox | None  # None: this node takes no apps
     reasons: tuple[tuple[Rung, str], ...]  # each rung that was tried and does not hold, and why

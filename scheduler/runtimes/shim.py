@@ -1,31 +1,29 @@
-"""One run of one replica: the small process between the daemon and the app.
+"""The shim: a small process that supervises one run of an app on behalf of the daemon.
 
-Intuition: the daemon is a landlord who may drop dead and be replaced at any moment; the shim is the janitor who
-lives in the house. He started the app, holds its output, knows how it ended, and turns everything off when no
-landlord has looked in for too long.
+The shim lets the daemon crash or restart without stopping the app. It starts the app, logs its output, records its exit
+status, and stops it if no daemon renews its lease in time.
 
     daemon ── spec on stdin ──► shim ── spawns ──► app (its own process group)
        ▲                         │ ▲
        └── unix socket, JSON ────┘ └── stdout, stderr by pipes, into bounded, rotated logs
 
-It is started as `python -I -S shim.py` and has to stay small: 3.7 MB of private memory. `json` and `socket` would add
-1.8, because they pull in `re` and `enum`: hence their C halves. Compiling would add 1.2: hence this file, which is
-compiled at each start, holds no more than the entry, and the rest, `shim_run.py` and what that imports, comes from the
-cache of compiled modules. All of it is imported before the app starts, so an upgrade on disk changes nothing in a shim.
+It is started as `python -I -S shim.py` and must stay small: 3.7 MB of private memory. It uses the C modules behind
+`json` and `socket`, because the wrappers import `re` and `enum` and add 1.8 MB. Compiling the code would add 1.2 MB, so
+this script holds only the entry point, and `shim_run.py` and its imports load from the bytecode cache. Everything is
+imported before the app starts, so an upgrade on disk does not affect a running shim. The shim is single-threaded,
+because a child's parent-death signal is tied to the thread that forked it.
 
-Single-threaded on purpose: the parent-death signal of its child follows the *thread* that forked it.
+Protocol version 1: one JSON object per line and one reply per request, over `control.sock` (0600) in the run's folder.
 
-The protocol, version 1: one JSON object a line, one answer a request, over `control.sock` (0600) in the run's folder.
+    {"v": 1, "op": "status", "run": ID}                       report the running process and its start time
+    {"v": 1, "op": "renew",  "run": ID, "entitled": SECONDS}  renew the lease; SECONDS is the CLOCK_BOOTTIME at which
+                                                              the replica was last known to be assigned here
+    {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  like "renew", from a newly started daemon; logged
+    {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     send the stop signal, later SIGKILL; reply immediately
+    {"v": 1, "op": "watch",  "run": ID}                       reply now, and again when the run has ended;
+                                                              with "changes": true, also after each status change
 
-    {"v": 1, "op": "status", "run": ID}                       what runs, since when
-    {"v": 1, "op": "renew",  "run": ID, "entitled": SECONDS}  a daemon lives; SECONDS of CLOCK_BOOTTIME at which the
-                                                              replica was last known to belong here
-    {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  the same, by a daemon that just started; noted in the log
-    {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     the stop signal, then SIGKILL; answered at once
-    {"v": 1, "op": "watch",  "run": ID}                       answered now, and by one more line when the run has ended;
-                                                              with "changes": true, also by one for each change
-
-Source: the shim of containerd (`runtime/v2`), reduced to one run; attacks 34, 37 and 39.
+Source: the shim of containerd (`runtime/v2`), reduced to one run.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a shim weighs.
-"""The shim makes its app's connections, where the kernel lets it put no filter on them (attack 35).
+"""Performs `connect()` on an app's behalf, on kernels that do not let the shim attach a filter to TCP sockets.
 
-Linux 6.18 lets only those who administer the network put a filter on a TCP socket. For others `connect()` itself is
-done here: on a copy of the app's descriptor, to an address that was copied first and looked at afterwards. The app's
-own call goes on nowhere, so there is nothing left that it could change under way. What a filter would tell by the
-packet is asked of the kernel instead: an address that a socket can be bound to is this machine's.
+Linux 6.18 requires network administration privileges for such a filter. Without them, the shim duplicates the app's
+descriptor, copies the address, checks the copy and connects. The app's own system call never runs, so the app cannot
+change the address after the check. An address counts as local if a socket can be bound to it.
 
-Other ways to begin a connection (`MSG_FASTOPEN`) and to listen (any port but the app's own, by Landlock) are closed in
-`confine.py`. UDP has its filter everywhere.
+`confine.py` blocks the other way to connect (`MSG_FASTOPEN`), and uses Landlock to block listening on ports other than
+the app's own. UDP sockets always get the filter.
 
 Unix sockets are connected only for an app with its own file system (bubblewrap). The path is resolved inside the app's
 root, so it can name only a socket that the app can see. Abstract addresses are refused.
+
 Source: pidfd_getfd(2), seccomp_unotify(2), openat2(2).
 """
 
@@ -41,13 +41,13 @@ EAGAIN, EINVAL, EAFNOSUPPORT, ECONNREFUSED, EALREADY, EINPROGRESS = 11, 22, 97, 
 
 
 class Connects:
-    """Connects in an app's place.
+    """Checks the `connect()` calls that seccomp intercepts from an app, and performs the allowed ones.
 
     Args:
-        port: The app's own, to which it may connect here.
-        local_ports: Further ports of this machine that it may connect to, such as the SQL database's.
-        answer: Tells the kernel what a request came to: its id, an errno or 0.
-        watch, unwatch: Add a descriptor to the loop (with what to wait for), and take it out.
+        port: The app's own port, to which it may connect on this machine.
+        local_ports: Other local ports that the app may connect to, such as the SQL database's.
+        answer: Returns a result to the kernel; takes the request id, and an errno or 0.
+        watch, unwatch: Add a descriptor and its poll events to the event loop, and remove it.
         unix_sockets: Whether the app has its own root directory, and may connect to the unix sockets in it.
     """
 

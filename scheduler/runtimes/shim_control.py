@@ -1,6 +1,6 @@
-"""The shim's control socket: who may speak, how much, and how long silently. What is said means nothing here.
+"""The transport of the shim's control socket: peer uid checks, size limits and idle timeouts.
 
-Imported by the shim: small C modules only, hence `_socket` (`socket` brings `enum` and 1.2 MB).
+The shim must stay small, so this module uses `_socket`; `socket` would import `enum` and add 1.2 MB.
 """
 
 from __future__ import annotations
@@ -34,12 +34,14 @@ class Client:
 
 
 class ControlSocket:
-    """Listens in the current folder, by a relative path: an absolute one may be too long for a socket (107 bytes).
+    """The unix socket on which a shim accepts the daemon's requests.
+
+    It binds a path relative to the current folder, because an absolute path may exceed the limit of 107 bytes.
 
     Args:
-        name: Of the socket's file, which is for its owner alone (0600).
-        watch, unwatch: Add a descriptor to the loop, and take it out.
-        serve: Does one request and gives the answer.
+        name: The socket's file name. The file gets mode 0600.
+        watch, unwatch: Add a descriptor to the event loop, and remove it.
+        serve: Handles one request and returns the reply.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 # ruff: noqa: PTH208
 # `pathlib` would double what a shim weighs.
-"""Which limits an app has run into. The kernel tells the app a number alone, EAGAIN or EMFILE; its log gets the name.
+"""Detects the resource limits that an app hits and names them in its log, because the app sees only EAGAIN or EMFILE.
 
 Imported by the shim: small modules only.
 """
@@ -16,12 +16,12 @@ from scheduler.runtimes.shim_memory import LOOK_SHARE_MAX, descendants
 
 
 class LimitWatch:
-    """Counts by the name of each limit's setting.
+    """Counts how often an app hits each resource limit, keyed by the name of the limit's setting.
 
     Args:
-        log: The app's.
-        cgroups: The folders of its control groups.
-        pids, descriptors: What it is allowed.
+        log: The app's log.
+        cgroups: The directories of the app's cgroups.
+        pids, descriptors: The app's limits on processes and open files.
     """
 
     def __init__(self, log: RotatedLog, cgroups: list[str], *, pids: int, descriptors: int) -> None:

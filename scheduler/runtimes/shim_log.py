@@ -1,6 +1,6 @@
 # ruff: noqa: PTH105
 # `pathlib` would double what a shim weighs.
-"""An app's output on disk, bounded in size and in speed (attack 39). The reading half is `logs.py`.
+"""Writes an app's output to log files, with limits on size and rate. `scheduler.runtimes.logs` reads them.
 
 Imported by the shim: only `os` and `time`.
 """
@@ -12,11 +12,11 @@ import time
 
 
 class RotatedLog:
-    """`<ms> <stream> <bytes>` a line, in at most `files` files of `file_bytes_max` each.
+    """A rotating log of `<ms> <stream> <bytes>` lines, in at most `files` files of `file_bytes_max` each.
 
-    `stream` is `o`, `e`, or `s` for the shim's own notes; the upper case says that the line goes on in the next
-    record, because it was longer than `line_bytes_max`. Control characters stay as they are: whoever shows a line
-    escapes them. What cannot be written (disk full) is dropped and counted: logs never stop an app.
+    `stream` is `o` for stdout, `e` for stderr, or `s` for the shim's own notes. Upper case means that the line exceeded
+    `line_bytes_max` and continues in the next record. Control characters are stored as they are, and must be escaped
+    for display. Output that cannot be written (disk full) is dropped and counted, so logging never stops an app.
     """
 
     def __init__(self, path: str, *, file_bytes_max: int, files: int, line_bytes_max: int) -> None:
@@ -106,7 +106,7 @@ class RotatedLog:
 
 
 class Flow:
-    """A bucket of bytes that fills with time: an app that floods its log waits at its own pipe."""
+    """A token bucket that limits the rate of log output. An app that exceeds it blocks on its own pipe."""
 
     def __init__(self, bytes_per_s: int, burst_bytes: int, *, refill_bytes: int) -> None:
         self._bytes_per_s = bytes_per_s

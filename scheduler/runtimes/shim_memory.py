@@ -1,13 +1,13 @@
 # ruff: noqa: PTH208
 # `pathlib` would double what a shim weighs.
-"""How much memory an app uses, where no control group bounds it (attack 39): the shim looks, several times a second.
+"""Enforces an app's memory limit by polling several times a second, if no cgroup enforces it.
 
-A limit per process would be none for a program that forks, and one on *address space* would be one that Go, Java and
-JavaScript programs cannot live with. So the whole tree below the shim, whose subreaper it is, is added up. Between two
-looks an app can take what the machine gives it in a quarter of a second; should that be all there is, the kernel ends
-the app first (its `oom_score_adj`). Memory that is mapped nowhere (an unmapped memfd) is seen by control groups alone.
+A per-process limit would not bound a program that forks, and an address-space limit breaks Go, Java and JavaScript
+programs. The shim is the subreaper of the app's process tree, so it adds up that whole tree. The app can exceed the
+limit for the quarter of a second between polls; if the machine then runs out of memory, `oom_score_adj` makes the
+kernel kill the app first. Only cgroups can account for unmapped memory, such as an unmapped memfd.
 
-Where a control group enforces the limit, the kernel does the killing and `OomKills` reads its counter.
+Where a cgroup enforces the limit, the kernel does the killing and `OomKills` reads its counter.
 
 Imported by the shim: small modules only.
 """
@@ -93,10 +93,10 @@ class OomKills:
 
 
 class MemoryWatch:
-    """Says when the processes below this one use more than they may.
+    """Detects when the descendants of this process exceed their memory limit.
 
     Args:
-        limit_bytes: What they may use together.
+        limit_bytes: The limit on their combined memory use.
     """
 
     def __init__(self, limit_bytes: int) -> None:

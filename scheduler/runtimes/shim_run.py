@@ -1,6 +1,6 @@
 # ruff: noqa: PTH105, PTH123
 # `pathlib` would double what a shim weighs.
-"""The shim at work: one app from its start to its end. What a shim is, and its protocol: `shim.py`."""
+"""The main loop of the shim, the process that supervises one app. `shim.py` describes its design and protocol."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ DEFAULT_SIGNALS = ("PIPE", "XFSZ", "HUP", "CHLD", "TERM", "INT", "QUIT", "TSTP",
 
 
 class Shim:
-    """Owns one app from its start to its end; see the module's docstring."""
+    """Supervises one app process from start to exit: logs its output, enforces its lease and serves the daemon."""
 
     def __init__(self, folder: str, spec: dict[str, Any]) -> None:
         self.folder = folder

@@ -1,11 +1,11 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a shim weighs.
-"""An app that has used more than its share of the processor gives way at once (attack 39: neighbours' latency).
+"""Lowers the scheduling priority of an app that exceeds its CPU share, to protect the latency of other apps.
 
-Shares alone divide time fairly, but whoever wakes up to answer a request waits until the kernel's next tick for a
-processor that a busy neighbour holds: milliseconds, several times a request. So an app has a small account of processor
-time, filled at the pace of its share. One that has overdrawn it runs as *idle* (`cpu.idle` of its control group): with
-all that nobody else wants, and behind anybody who wakes up; until the account has recovered.
+CPU shares divide time fairly, but a process that wakes to serve a request can wait until the next kernel tick for a CPU
+that a busy app holds. That costs milliseconds, several times per request. Each app therefore has a small budget of CPU
+time, refilled at the rate of its share. An app that overdraws it gets `cpu.idle` set on its cgroup until the budget
+recovers: it can still use spare CPU, but any waking process preempts it.
 
 Imported by the shim: small modules only. Source: the kernel's admin-guide, `cgroup-v2.rst` on `cpu.idle` (Linux 5.15).
 """
@@ -23,11 +23,11 @@ ACCOUNT_S = 2.0
 
 
 class FairShare:
-    """Keeps one app's account.
+    """Tracks one app's CPU budget, and gives its cgroup idle priority when the budget is overdrawn.
 
     Args:
-        groups: Its control groups.
-        cores: Its share.
+        groups: The directories of the app's cgroups.
+        cores: The app's CPU share, in cores.
     """
 
     def __init__(self, groups: list[str], cores: float) -> None:

@@ -1,18 +1,18 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a shim weighs.
-"""The shim makes its app's internet sockets: each with the filter of `socket_rules.py` on it (attack 35).
+"""Creates an app's internet sockets in the shim, each with the packet filter of `socket_rules.py` attached.
 
-The app's `socket()` is stopped by its system call filter and told to the shim (seccomp's user notification, Linux
-5.9). The shim makes the socket, locks the filter on it and puts it into the app's table of descriptors; from then on
-the two have nothing more to do with each other: a connection costs the app nothing. It works for any user, in any
-container, and on each rung of the sandbox alike, and depends on nothing that the app could change under way: the
-arguments of `socket()` are numbers in registers.
+Seccomp user notification (Linux 5.9) passes the app's `socket()` calls to the shim. The shim creates the socket, locks
+the filter on it and installs it in the app's descriptor table. Traffic does not pass through the shim. This works for
+any user, in any container and at every sandbox level. The app cannot race the check, because the arguments of
+`socket()` are integers in registers.
 
-`connect()` is stopped as well, and goes on unless its address is near: that spares programs a wait of minutes for an
-answer that the filter throws away. Its address lies in the app's memory, which the app could change behind our back:
-hence it decides nothing. Where Landlock limits the app's ports, `bind()` is stopped too, only to log a wrong port.
+`connect()` is intercepted too, and fails immediately for a blocked local or metadata address. Otherwise the app would
+wait minutes for a reply that the filter drops. Security does not depend on this check, because the app could change the
+address in its memory. Where Landlock limits the app's ports, `bind()` is intercepted only to log a wrong port.
 
 Imported by the shim: small C modules only.
+
 Source: seccomp_unotify(2); the kernel's `samples/seccomp/user-trap.c`.
 """
 
@@ -62,16 +62,16 @@ a processor on its behalf."""
 
 
 class SocketBroker:
-    """Answers the requests of one app.
+    """Handles the socket system calls that seccomp intercepts from one app.
 
     Args:
-        channel: A unix socket by which the app's first stage sends the listening descriptor.
-        owner: The uid that the app has, if it is not ours.
-        port: The app's.
-        database: That of the node's SQL database, which apps may reach; 0: there is none.
-        supervised: Where TCP sockets can have no filter: connections are made here as well (`shim_connects.py`).
-        connect_number: Of the `connect` system call on this machine.
-        watch, unwatch: Add a descriptor to the loop, and take it out.
+        channel: The unix socket over which `confine.py` sends the seccomp listener descriptor.
+        owner: The app's uid, if it differs from the shim's.
+        port: The app's own port.
+        database: The port of the node's SQL database, which the app may reach; 0 for none.
+        supervised: Whether the shim also performs `connect` calls, because it cannot filter TCP sockets.
+        connect_number: The number of the `connect` system call on this machine.
+        watch, unwatch: Add a descriptor to the event loop, and remove it.
         local_ports: Further TCP ports of this machine that the app may connect to.
         note: Writes a line to the app's log.
         unix_sockets: Whether a supervised app may connect to the unix sockets under its own root directory.

@@ -1,4 +1,4 @@
-"""The shim's JSON, by the C halves of `json` alone: `re` and `enum`, which the module pulls in, weigh 1.2 MB a shim."""
+"""JSON for the shim, using only the C module `_json`. Importing `json` loads `re` and `enum`: 1.2 MB per shim."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ sends the descriptor by which the shim is asked for sockets."""
 
 
 class _Settings:
-    """What `json.loads` configures its C scanner with; the names are the scanner's."""
+    """The settings that `json.loads` passes to its C scanner, under the attribute names that the scanner expects."""
 
     strict = True
     object_hook = None

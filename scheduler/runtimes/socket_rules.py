@@ -1,21 +1,21 @@
-"""Which sockets an app may have, and what may come in by them (attack 35): pure. Imported by the shim: small.
+"""The socket types that an app may create, and the BPF filter for their incoming packets. No I/O.
 
-Intuition: an app's mail goes out freely, but the postman throws away every reply from a neighbour. Without one there
-is no conversation: a TCP connection whose SYN-ACK never arrives is never made.
+Outgoing packets are not filtered. Instead, the filter drops replies from forbidden sources, and a TCP connection whose
+SYN-ACK is dropped is never established. The app cannot remove the filter (SO_LOCK_FILTER).
 
-Each socket of an app gets a filter that its own code cannot take off (SO_LOCK_FILTER), run by the kernel on every
-packet that arrives for it. By the packet alone, without any list of addresses that could be out of date, it is known
-what is near: it came by a loopback device (this machine speaking to itself, under whichever of its addresses) or from
-a link-local address (where clouds keep their metadata, 169.254.169.254).
+A packet is *near* if it arrived on a loopback device (so from any address of this machine), or from a link-local or
+cloud metadata address such as 169.254.169.254. This needs no list of local addresses, which could become stale.
 
-    TCP   SYN        only for the app's own port: no other port of this app can be reached, so that a port that it
-                     took from a neighbour brings it nothing
-          SYN-ACK    not from near, except of its own port, of a resolver (53), of the node's SQL database,
-                     and of the local ports that the run was given (the S3 port, or a build's proxy or package index)
-          others     yes
-    UDP   from near  only of a resolver (53)
+    TCP   SYN        accepted only for the app's own port, so binding another app's port gains nothing
+          SYN-ACK    dropped if near, unless it is from the app's own port, DNS (53), the node's SQL database,
+                     or a local port that the run was given (the S3 port, or a build's proxy or package index)
+          others     accepted
+    UDP              dropped if near, unless it is from DNS (53)
 
-What this does not stop: a datagram *to* a local port. Nobody answers it who could be heard.
+An app can still send a datagram to a local port, but cannot receive the reply.
+
+Imported by the shim: small modules only.
+
 Source: `linux/filter.h`, `net/core/filter.c` (the ancillary loads), socket(7) on SO_ATTACH_FILTER.
 """
 

@@ -26,7 +26,7 @@ _WORDS = re.compile(r"([A-Z]?[a-z]{2,}[_-]?)+([A-Z]{2,}|[A-Z]?[0-9]*)")
 
 
 class File:
-    """An open regular file of the site. Whoever receives one closes it."""
+    """An open regular file of the site. The caller must close it."""
 
     def __init__(self, path: str, fd: int, status: os.stat_result) -> None:
         self.path = path  # below the root, as requested

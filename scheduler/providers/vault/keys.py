@@ -1,7 +1,7 @@
-"""The private keys that open vault entries, and the signatures that they make.
+"""The private keys that decrypt and sign vault entries.
 
-Anyone can encrypt to a public key, so encryption alone would not show who wrote an entry. The vault key therefore also
-yields a signing key.
+Anyone can encrypt to a public key, so encryption alone would not show who wrote an entry. A signing key is therefore
+also derived from the vault key.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ENTRY_DOMAIN = b"freecloud-vault-entry"
 
 @dataclass(frozen=True, slots=True)
 class PrivateKeys:
-    """The keys of the vault's owner, or of one keeper."""
+    """The private keys of the vault's owner, or of a keeper (a node that is allowed to decrypt certain entries)."""
 
     decryption_key: bytes = field(repr=False)  # X25519
     signing_key: SigningKey = field(repr=False)

@@ -73,7 +73,7 @@ class Header:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """The owner's signed list of the nodes that may keep an entry. A keeper copies it and cannot change it."""
+    """The owner's signed list of the nodes that may decrypt a vault entry. Those nodes can copy but not alter it."""
 
     vault_id: bytes
     name: str

@@ -1,7 +1,7 @@
-"""`freecloud completion bash`: a script that asks the command's own parsers, so that it can never be out of date.
+"""`freecloud completion bash`: a completion script that queries the CLI's own parsers, so it is never out of date.
 
-What a name can be (an app, a node, a secret) is asked of the daemon, if one answers at once. Names are data that others
-chose: the script compares them, and never lets the shell expand them (attack 47).
+Names of apps, nodes and secrets come from the daemon, if it responds quickly. They are untrusted input, so the script
+only compares them and never lets the shell expand them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The API token for a node elsewhere: from the environment, a file or the keyring, never from argv (attack 3)."""
+"""Reads the API token for a remote node from the environment, a file or the keyring.
+
+The token is never a command-line argument, because other users can read those.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""JSON output of the CLI only; and the schema that each command prints.
+"""The JSON schemas that only the CLI produces, and the mapping from each command to the schema that it prints.
 
-Only the page about them and the tests load this. A command that makes one of these says so in an annotation, which
-costs nothing when it starts.
+Only the reference page's generator and the tests load this module. Commands use its types only in annotations, which
+adds no startup time.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""How text is fitted to a terminal: pure functions of text and width. Nothing is ever cut: what does not fit beside
-the rest goes on a line of its own, under its name."""
+"""Pure functions that fit text to a terminal's width.
+
+Nothing is truncated: a value that does not fit beside the others goes on its own line, with its label.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What every command takes, and the client that comes of it."""
+"""The options that all commands share, and the API client that is built from them."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ def require_linux(command: str) -> None:
 
 
 class _Stale:
-    """Says it once a command."""
+    """Warns, once per command, that the node has no quorum and its response is stale."""
 
     def __init__(self) -> None:
         self._said = False

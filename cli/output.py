@@ -215,7 +215,7 @@ def fail(error: FreecloudError) -> int:
 
 
 def clean(text: str) -> str:
-    """The text with control characters made visible, so that no name or log line commands a terminal (attack 47)."""
+    """The text with control characters made visible, so that no name or log line commands a terminal."""
     if text.isprintable():
         return text
     return "".join(char if char in "\n\t" or _is_harmless(char) else _visible(char) for char in text)
@@ -290,7 +290,7 @@ def age(seconds: float | None) -> str:
 
 
 class Progress:
-    """One line that is rewritten on a terminal; into a pipe, one line a change. Always on stderr."""
+    """A progress line on stderr. It is updated in place on a terminal; in a pipe, each change is a new line."""
 
     def __init__(self) -> None:
         self._live = _takes_escapes(sys.stderr)

@@ -1,4 +1,4 @@
-"""The command's parsers: one line for every mistake, with what was probably meant, and a walk over all of them."""
+"""The CLI's argument parser, which gives one-line errors with suggestions, and a traversal of all subcommands."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ELSEWHERE = {
 
 
 class Parser(argparse.ArgumentParser):
-    """argparse that answers a mistake with one line and exit 2, and names what was probably meant."""
+    """An argument parser that reports a usage error in one line, suggests a close match, and exits with status 2."""
 
     def error(self, message: str) -> NoReturn:
         needs = message.removeprefix("the following arguments are required: ")

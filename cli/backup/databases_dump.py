@@ -45,7 +45,7 @@ LARGE_BATCH_BYTES = 2 * 1024 * 1024
 
 
 class DatabaseDump(Dump):
-    """Reads no view and evaluates no check, so no user's code runs in the superuser's session."""
+    """Dumps one database for a backup. It reads no view and evaluates no check, so no user code runs as superuser."""
 
     def __init__(self, ask: Ask, name: str, archive: SectionWriter, context: Context) -> None:
         super().__init__(ask)

@@ -40,7 +40,7 @@ OWN_FAULT = (*NOT_COMPUTABLE, "53200")
 
 
 class DatabaseLoad:
-    """Takes the entries from `database` to `end`."""
+    """Restores one SQL database from its backup entries, from the `database` entry to the `end` entry."""
 
     def __init__(self, name: str, roles: Mapping[str, Role], context: Context) -> None:
         self._name, self._roles, self._context = name, roles, context

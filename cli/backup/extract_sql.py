@@ -60,7 +60,10 @@ def write_script(
 
 
 class _Script:
-    """One attempt of the backup at the database. A new one starts the file again."""
+    """Writes one database of a backup as a SQL script.
+
+    If the backup retried the database, each attempt gets a new instance, which truncates the output file.
+    """
 
     def __init__(
         self, file: BinaryIO, database: str, table: str | None, roles: dict[str, Json], data_only: bool

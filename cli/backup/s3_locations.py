@@ -30,7 +30,7 @@ CA_BYTES_MAX = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """All that is needed to use a bucket."""
+    """The settings, credential and CA certificate for one S3 bucket."""
 
     settings: dict[str, str]
     credential: dict[str, str] = field(repr=False)

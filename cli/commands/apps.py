@@ -1,4 +1,4 @@
-"""`freecloud apps`: what runs, where, why, and how to change it."""
+"""`freecloud apps`: list, inspect and manage deployed apps."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""`freecloud doctor`: look for what is wrong here, running or not, and say what to do.
+"""`freecloud doctor`: check this node for problems, whether or not its daemon is running, and suggest fixes.
 
-What this machine alone can tell comes first (Python, clock, limits, kernel, home), then what the daemon says, then the
-ports, tried. A finding is not well only if there is something to do about it.
+Local checks come first (Python, clock, limits, kernel, state directory), then the daemon's reports, then connection
+tests of the ports. A check fails only if the user can do something about it.
 """
 
 from __future__ import annotations

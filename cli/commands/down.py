@@ -1,4 +1,4 @@
-"""`freecloud down`: drain, leave gracefully, stop."""
+"""`freecloud down`: move this node's apps to other nodes, then stop it gracefully."""
 
 from __future__ import annotations
 

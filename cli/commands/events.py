@@ -1,4 +1,4 @@
-"""`freecloud events`: what happened, and with -f what happens."""
+"""`freecloud events`: show recent events, or follow new ones with -f."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ def run_session(client: Client, path: str, request: dict[str, Any], stdin: Input
 
 
 class _Session:
-    """Starts the command when it is made; `run` carries its streams."""
+    """The client of one `apps exec` session. The constructor starts the command, and `run` relays its streams."""
 
     def __init__(self, connection: WebSocket, request: dict[str, Any], stdin: Input) -> None:
         self._connection = connection

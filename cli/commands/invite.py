@@ -1,4 +1,4 @@
-"""`freecloud invite`: one token on stdout, nothing else."""
+"""`freecloud invite`: create a token that lets machines join the mesh. Only the token goes to stdout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`freecloud jobs`: background work and how far it is."""
+"""`freecloud jobs`: list background jobs and their progress."""
 
 from __future__ import annotations
 

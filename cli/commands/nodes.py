@@ -1,4 +1,4 @@
-"""`freecloud nodes`: who is there, how they are, and why we think so."""
+"""`freecloud nodes`: list and manage the nodes of the mesh, and explain their health."""
 
 from __future__ import annotations
 

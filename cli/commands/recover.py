@@ -1,4 +1,4 @@
-"""`freecloud recover`: a survivor goes on after the majority was lost for good. Never automatic."""
+"""`freecloud recover`: restore a quorum on a surviving node after most voters are permanently lost. Never automatic."""
 
 from __future__ import annotations
 

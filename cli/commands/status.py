@@ -1,4 +1,4 @@
-"""`freecloud status`: this mesh in one screen, with the age of what it says."""
+"""`freecloud status`: a one-screen summary of the mesh, including how old the information is."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`freecloud up` and `freecloud join`: become the daemon, or start it and return when it is ready."""
+"""`freecloud up` and `freecloud join`: run the daemon in the foreground, or detach it and wait until it is ready."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`freecloud db backup` and `restore`: a whole SQL database as a file or a folder, and back."""
+"""`freecloud db backup` and `restore`: dump a whole SQL database to a file or folder, and load it again."""
 
 from __future__ import annotations
 

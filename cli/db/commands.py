@@ -1,4 +1,4 @@
-"""`freecloud db`: ask the SQL database, and say where PostgreSQL's clients find it."""
+"""`freecloud db`: query the SQL database, and show the connection details for PostgreSQL clients."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""SQL that was written for another database, in PostgreSQL's words: `--from mysql`.
+"""Translates SQL from another dialect to PostgreSQL's, as in `--from mysql`.
 
-sqlglot knows some thirty of them. What it cannot say in PostgreSQL's is refused, never left out.
+sqlglot supports about thirty dialects. A construct that it cannot translate causes an error and is never dropped.
 """
 
 from __future__ import annotations

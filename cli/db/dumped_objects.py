@@ -87,7 +87,7 @@ TRIGGER_STATES = {"D": "DISABLE", "R": "ENABLE REPLICA", "A": "ENABLE ALWAYS"}
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """An enum or a function."""
+    """The SQL statements that recreate one enum type or function in a dump."""
 
     name: str  # with its kind, as ALTER and COMMENT take it
     statements: list[str]

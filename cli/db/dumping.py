@@ -1,7 +1,7 @@
-"""A SQL database as the statements that make it, in PostgreSQL's language: `psql` and `freecloud db restore` read it.
+"""Dumps a SQL database as a PostgreSQL script that `psql` and `freecloud db restore` can load.
 
-What there is, is asked of the system's tables, so that a real PostgreSQL can be asked as well. Keys and checks come
-with their table, whatever speaks of other tables after all rows.
+The schema is read from the system catalogs, so a real PostgreSQL server can be dumped too. Keys and checks are created
+with their table. Constraints that refer to other tables are added after all rows.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ PROGRESS_ROWS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """Of a table; names are as statements have them."""
+    """A table's name, column names and rows. The names are quoted for use in SQL."""
 
     table: str
     columns: list[str]
@@ -142,9 +142,9 @@ def _escaped(value: str) -> str:
 
 
 class Dump:
-    """Counts of the output of `lines`; `progress` is called now and then with the number of rows.
+    """Generates the SQL script of one database, and counts the tables and rows in it.
 
-    `skipped` has the oids of relations to leave out.
+    `progress` is called periodically with the row count. `skipped` holds the oids of relations to leave out.
     """
 
     def __init__(

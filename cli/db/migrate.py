@@ -1,8 +1,8 @@
-"""`freecloud db migrate`: have the SQL database be as a folder of files says, whatever it was before.
+"""`freecloud db migrate`: apply a folder's pending SQL migration files, in the order of their names.
 
-Each file is a step, in the order of the names, and a transaction that begins by writing its own name down. So a step is
-done once or not at all, whoever tries it at the same time, and a run that was cut off is simply begun anew. A file's
-own BEGIN and COMMIT are left out, for they would keep its name with a half of it.
+Each file runs in one transaction that first records the file's name. A migration is therefore applied at most once,
+even by concurrent commands, and an interrupted command can be repeated. A file's own BEGIN and COMMIT are skipped,
+because they could record a half-applied migration as done.
 """
 
 from __future__ import annotations

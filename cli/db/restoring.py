@@ -186,7 +186,7 @@ def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> in
 
 
 class _Script:
-    """A file in which statements and rows take turns."""
+    """Reads a dump file in which SQL statements alternate with COPY data."""
 
     def __init__(self, file: IO[bytes], session: SqlSession) -> None:
         self._file = as_utf8(file, "the backup")

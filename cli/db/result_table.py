@@ -1,4 +1,4 @@
-"""Results of SQL for people: columns side by side, as wide as the first rows need them."""
+"""Prints SQL results as an aligned table, with column widths taken from the first rows."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ROWS_MEASURED = 1_000
 
 
 class ResultTable:
-    """Prints the parts of results as they come."""
+    """Prints query results as tables, streaming each batch of rows as it arrives."""
 
     def __init__(self) -> None:
         self.rows = 0  # of this result

@@ -33,7 +33,7 @@ def _ends_in_escape(line: bytes) -> bool:
 
 
 class Batches:
-    """The room that is left in the open transaction, over all sharded tables."""
+    """Splits COPY rows into batches, counting the bytes that the open transaction wrote to all sharded tables."""
 
     def __init__(self) -> None:
         self._used = 0

@@ -1,4 +1,4 @@
-"""Where the statements of a file of SQL end: at a semicolon that is in no string, name or comment."""
+"""Splits a SQL script into statements at semicolons outside strings, quoted identifiers and comments."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ GUARDS = ("\\restrict ", "\\unrestrict ")
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """All of a file, one after the other, are its text."""
+    """One statement of a SQL script with its leading comments. Joining all statements reproduces the script."""
 
     text: str  # from the end of the one before, so with its comments
     words: tuple[str, ...]  # and signs, in small letters; of what is quoted only the first quote

@@ -1,7 +1,7 @@
-"""`freecloud db shell`: a conversation with the SQL database, with history, completion and times.
+"""`freecloud db shell`: an interactive SQL shell with history, completion and timing.
 
-It speaks PostgreSQL's protocol to the node of this machine, so transactions last from one line to the next. It is for
-those who have no psql at hand, and knows three of its commands.
+It connects to the local node over the PostgreSQL protocol, so a transaction can span several inputs. It is meant for
+users without psql, and supports three of psql's meta-commands.
 """
 
 from __future__ import annotations

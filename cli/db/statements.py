@@ -1,4 +1,4 @@
-"""Statements of SQL for commands: what they take besides, the rows they give, and where a mistake is."""
+"""Helpers that the `db` commands share: connection options, running SQL, and showing the position of an error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`freecloud demo`: five daemons in five homes on this machine; an app, data, files; kill the leader, see it go on."""
+"""`freecloud demo`: run five local nodes with an app, tables and files, then kill the leader to show failover."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ REQUESTS_A_SECOND = 20
 
 @dataclass(slots=True)
 class Node:
-    """One of the five: its home, and how it is asked."""
+    """One of the demo's five nodes: its state directory, addresses and API client."""
 
     name: str
     home: Path
@@ -178,7 +178,7 @@ def get(node: Node) -> str:
 
 
 class Load:
-    """Asks every surviving node in turn, some twenty times a second, retrying nothing, and counts what came."""
+    """Sends about twenty requests a second to the surviving nodes in turn, without retries, and counts the results."""
 
     def __init__(self, nodes: list[Node]) -> None:
         self._nodes = nodes

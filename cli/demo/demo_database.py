@@ -1,4 +1,4 @@
-"""The demo's database: real data go in through one node, all nodes answer, and no row is lost while the leader dies."""
+"""The demo's SQL steps: load data through one node, query all nodes, and check that a failover loses no row."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ Wait = Callable[[str, Callable[[], Any]], Any]
 
 
 class Node(Protocol):
-    """A node of the demo, as far as its database matters."""
+    """The part of a demo node that the SQL steps use."""
 
     name: str
     home: Path
@@ -106,7 +106,7 @@ def check_sharded(node: Node) -> None:
 
 @dataclass(frozen=True, slots=True)
 class DataSet:
-    """Tables from a folder."""
+    """A SQL schema and the CSV data of its tables, read from a folder."""
 
     schema: str
     tables: dict[str, str]  # CSV with a header, by the table's name
@@ -142,7 +142,7 @@ def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
 
 
 class Visitors:
-    """Insert through each node all the while, one row after the other, and remember what was acknowledged."""
+    """Continuously inserts single rows through each node, and records which inserts were acknowledged."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:
         self._nodes = nodes

@@ -1,4 +1,4 @@
-"""The demo's files: a folder goes in through one node, comes back through another, and has three copies again."""
+"""The demo's file steps: upload through one node, download through another, and wait for repair to three copies."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Wait = Callable[[str, Callable[[], Any]], Any]
 
 
 class Node(Protocol):
-    """A node of the demo, as far as files care."""
+    """The part of a demo node that the file storage steps use."""
 
     name: str
     home: Path

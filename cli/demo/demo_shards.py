@@ -1,4 +1,4 @@
-"""The demo's sharded table: its rows reach the holders, outlive one of them, and get three copies again."""
+"""The demo's sharded table: check that its rows are replicated, survive a node's loss, and return to three copies."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ def stored_kinds(client: Client) -> dict[str, str]:
 
 
 class Connector:
-    """A `Connect` for the CLI. `vault` is the vault, once it has been opened.
+    """Opens sessions with hosting providers for a CLI command. `vault` is set once the vault has been opened.
 
     `--token` and `--workspace` apply to one provider: that of `--provider`, or else the first one that is connected.
     """

@@ -1,4 +1,4 @@
-"""Offers to make this node a keeper of a provider's login, so that visitors can wake a new node that sleeps."""
+"""Offers to let this node decrypt a provider's login, so that it can wake a new sleeping node for visitors."""
 
 from __future__ import annotations
 

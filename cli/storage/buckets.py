@@ -1,4 +1,4 @@
-"""Buckets themselves, as `freecloud storage` changes them: made and removed, how much they hold, under which keys."""
+"""The `freecloud storage` commands that create and remove buckets, and manage their quotas and encryption keys."""
 
 from __future__ import annotations
 

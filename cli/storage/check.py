@@ -1,4 +1,4 @@
-"""`freecloud storage check`: ask the nodes for every piece that an object needs, and name what cannot be read."""
+"""`freecloud storage check`: verify that the nodes have every chunk of each object, and list unreadable objects."""
 
 from __future__ import annotations
 

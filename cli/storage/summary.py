@@ -16,7 +16,7 @@ SKIPPED: tuple[Outcome, ...] = ("unchanged", "excluded", "unsupported")
 
 
 class Summary:
-    """The record of one command. Only the main thread may use it."""
+    """The counts and errors of one upload, download or sync. Only the main thread may use it."""
 
     def __init__(self) -> None:
         self.errors: list[FreecloudError] = []

@@ -1,4 +1,4 @@
-"""`freecloud storage versions` and `restore`: what objects were, where their bucket keeps that."""
+"""`freecloud storage versions` and `restore`: list and restore old versions of objects in a versioned bucket."""
 
 from __future__ import annotations
 

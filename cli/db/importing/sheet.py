@@ -39,14 +39,14 @@ Row = tuple[int, list[str]]
 
 
 class Sheet:
-    """One file.
+    """A CSV file with its detected encoding, delimiter and header.
 
     Args:
         name: The file as the user named it.
         header_line: The line of the header; None to find it, 0 if there is none.
 
     Raises:
-        UsageError: The file is no CSV, or its layout is ambiguous.
+        UsageError: The file is not CSV, or its layout is ambiguous.
     """
 
     def __init__(

@@ -26,7 +26,7 @@ Answer = dict[str, Any]
 
 
 class Agent:
-    """The steps, in the order in which they are called."""
+    """The installation steps that run on the remote machine, one method each, in the order in which they are called."""
 
     _node: Node
 

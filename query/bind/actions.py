@@ -1,4 +1,4 @@
-"""What a foreign key's action does to one row that refers, as an UPDATE or DELETE which takes no privileges."""
+"""Bind a foreign key action as an UPDATE or DELETE of one referencing row, without privilege checks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CASCADE, SET_NULL, SET_DEFAULT = "c", "n", "d"
 
 
 class ActionBinder(ChangeBinder):
-    """One for each action."""
+    """Binds a CASCADE, SET NULL or SET DEFAULT action. Use one instance per action."""
 
     def action(self, table: Table, key: ForeignKey, *, is_gone: bool) -> BoundChange:
         """Its parameters are the number of the row, and the new key.

@@ -1,4 +1,4 @@
-"""The keys and unique indexes that ON CONFLICT speaks of.
+"""Infer the unique constraints and indexes that an ON CONFLICT clause targets.
 
 Source: PostgreSQL 15, `plancat.c` (infer_arbiter_indexes).
 """

@@ -1,4 +1,6 @@
-"""`ARRAY[1, 'NaN']::float8[]`: the type is that of each item, so they need none in common.
+"""Bind casts of ARRAY constructors, such as `ARRAY[1, 'NaN']::float8[]`.
+
+Each element is cast separately, so the elements need no common type.
 
 Source: PostgreSQL 15, section 4.2.12.
 """

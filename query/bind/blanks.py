@@ -1,7 +1,8 @@
-"""The blanks at the end of a char(n): they are not stored, and only a few functions care.
+"""Add or strip the trailing spaces of char(n) values, which are not stored and affect only a few functions.
 
-A value whose type has a length is without them, and the length tells how many there are. One whose type has none is
-*whole*: it has them with it, and loses them to be compared. So whoever drops a modifier has to add the blanks.
+If a value's type has a length modifier, the value is unpadded and the length implies the padding. Otherwise the value
+is called *whole*: it includes its spaces, which are stripped for comparisons. Code that drops a modifier must therefore
+pad the value.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Calls: which function, aggregate or window function is meant, and what it gets.
+"""Resolve calls of functions, aggregates and window functions, and bind their arguments.
 
 Source: PostgreSQL 15, `parse_func.c`, `parse_agg.c`.
 """
@@ -91,7 +91,7 @@ OFFSETS_BY_ROWS = frozenset({"rows", "groups"})
 
 
 class Calls(Expressions):
-    """Binds calls."""
+    """Binds calls of functions, aggregates and window functions."""
 
     def call(self, call: tree.Call, scope: Scope) -> Bound:
         *schema, name = call.name

@@ -1,4 +1,4 @@
-"""INSERT, UPDATE and DELETE: what each column gets, by PostgreSQL's rules for assignment.
+"""Bind INSERT, UPDATE and DELETE, applying PostgreSQL's assignment rules to each column's new value.
 
 Source: PostgreSQL 15, `analyze.c` (transformInsertStmt, transformUpdateStmt), `rewriteHandler.c`, `parse_target.c`.
 """
@@ -52,7 +52,7 @@ ALWAYS = "an identity column defined as GENERATED ALWAYS"
 
 
 class ChangeBinder(ThroughViews):
-    """Binds statements that change rows; one for each statement."""
+    """Binds INSERT, UPDATE and DELETE. Use one instance per statement."""
 
     into: Table | None = None
     """Of an UPDATE whose rows get another definition, which the catalog does not have yet: ALTER COLUMN … TYPE."""

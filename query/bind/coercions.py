@@ -1,4 +1,4 @@
-"""Values of one type where another one is wanted.
+"""Coerce expressions to the types that their context requires.
 
 Source: PostgreSQL 15, sections 10.2 to 10.5; `parse_coerce.c`.
 """
@@ -50,7 +50,7 @@ def located(at: int) -> Iterator[None]:
 
 
 class Coercions:
-    """Casts, as one statement needs them."""
+    """The binder's base class, which inserts casts and infers the types of untyped parameters."""
 
     def __init__(self, context: Context) -> None:
         self.context = context

@@ -1,6 +1,8 @@
-"""COLLATE. All collations that there are sort alike, but for "C" and its like only the letters of ASCII are any.
+"""Bind COLLATE clauses.
 
-Source: PostgreSQL 15, `parse_collate.c`, as far as a collation is explicit.
+All supported collations sort identically, but "C", "POSIX" and "ucs_basic" treat only ASCII characters as letters.
+
+Source: PostgreSQL 15, `parse_collate.c`, for explicit collations only.
 """
 
 from __future__ import annotations

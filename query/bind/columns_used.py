@@ -1,4 +1,4 @@
-"""Which columns a statement reads and writes: where somebody may do that with some of them alone."""
+"""Find the columns that a statement reads and writes, for checking column-level privileges."""
 
 from __future__ import annotations
 

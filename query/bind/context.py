@@ -1,4 +1,4 @@
-"""What a statement is understood in: the catalog, who asks and where, and what is found out on the way."""
+"""The context for binding a statement: catalog, role and search path, plus facts collected while binding."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ def refuse_row_type(named: Relation | None) -> None:
 
 @dataclass(slots=True)
 class Context:
-    """One for each statement.
+    """The inputs and accumulated state for binding one statement.
 
     Args:
-        catalog: As it is for this statement.
-        database: In which names are looked for.
-        role: Who asks.
-        search_path: The schemas of names without one, in this order.
-        settings: Of the session.
-        parameters: The types that the client has told; `UNKNOWN` where it has not.
+        catalog: The catalog snapshot that the statement sees.
+        database: The oid of the database in which names are resolved.
+        role: The role that runs the statement.
+        search_path: The schemas to search for unqualified names, in order.
+        settings: The session's settings.
+        parameters: The parameter types that the client declared; `UNKNOWN` for undeclared ones.
     """
 
     catalog: Catalog

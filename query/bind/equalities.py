@@ -1,4 +1,6 @@
-"""IN with a list, and IS NOT DISTINCT FROM. SQLite compares stored forms there, so both sides are given the same.
+"""Bind IN lists and IS NOT DISTINCT FROM.
+
+SQLite compares the stored representations directly, so both operands are converted to the same representation.
 
 Source: PostgreSQL 15, `transformAExprIn` and `make_distinct_op` in `parse_expr.c`.
 """
@@ -24,7 +26,7 @@ MOMENTS = (DATE, TIMESTAMP, TIMESTAMPTZ)
 
 
 class Equalities(Coercions):
-    """Binds them, of values that are bound."""
+    """Builds IN lists and IS NOT DISTINCT FROM tests from operands that are already bound."""
 
     def same(self, left: Bound, right: Bound, at: int) -> Bound:
         """IS NOT DISTINCT FROM."""

@@ -1,4 +1,7 @@
-"""One condition in several spellings: an index that was made with IN comes back from a backup with `= ANY`."""
+"""Normalize conditions so that equivalent forms compare equal.
+
+For example, an index that was defined with IN is restored from a backup with `= ANY`.
+"""
 
 from __future__ import annotations
 

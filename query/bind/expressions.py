@@ -1,4 +1,4 @@
-"""Expressions: names become columns, operators become functions, and everything has a type.
+"""Bind expressions: resolve names to columns and operators to functions, and assign types.
 
 Source: PostgreSQL 15, `parse_expr.c`.
 """
@@ -56,7 +56,7 @@ ITEMS = 999_999
 
 
 class Expressions(Equalities):
-    """Binds expressions; calls and queries in them are bound by the classes that build on this one."""
+    """Binds expressions. Subclasses bind function calls and subqueries."""
 
     def call(self, call: tree.Call, scope: Scope) -> Bound:
         raise NotImplementedError

@@ -1,4 +1,4 @@
-"""Constants are computed once, when a statement is understood, and not for each row."""
+"""Constant folding: evaluate constant expressions once at bind time instead of for each row."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""GROUP BY, and what may stand beside aggregates.
+"""Bind GROUP BY, and check that columns used outside aggregates are grouped.
 
-A column that the group's primary key decides needs no group of its own.
+A column need not be grouped if its table's primary key is.
 
 Source: PostgreSQL 15, `parse_agg.c`; section 7.2.3.
 """

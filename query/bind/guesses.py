@@ -1,4 +1,4 @@
-"""What somebody may have meant by a name that is not there.
+"""Build errors for unknown columns and relations, with hints at the name that the user may have meant.
 
 Source: PostgreSQL 15, `parse_relation.c` (errorMissingColumn, errorMissingRTE).
 """

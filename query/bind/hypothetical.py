@@ -1,6 +1,6 @@
-"""Where a row would stand among others: `rank(3) WITHIN GROUP (ORDER BY x)`, `percent_rank`, `cume_dist`, `dense_rank`.
+"""Bind the hypothetical-set aggregates `rank`, `dense_rank`, `percent_rank` and `cume_dist`.
 
-They are counts of the rows before it, and so they are written.
+A call such as `rank(3) WITHIN GROUP (ORDER BY x)` is rewritten to count the rows that sort before the given one.
 
 Source: PostgreSQL 15, `orderedsetaggs.c` (`hypothetical_rank_common`).
 """

@@ -1,6 +1,6 @@
-"""Functions of SELECT's list that give rows: all of them are one relation, with the columns of each.
+"""Bind the set-returning functions of a SELECT list as one relation that has the columns of all of them.
 
-Source: PostgreSQL 15, section 7.2.1.4 and `nodeProjectSet.c`; `make_group_input_target` for those of GROUP BY.
+Source: PostgreSQL 15, section 7.2.1.4 and `nodeProjectSet.c`; `make_group_input_target` for calls in GROUP BY.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from query.errors import SqlError, unsupported
 
 
 class ListedRows:
-    """Those of one SELECT.
+    """Collects the set-returning function calls of one SELECT list into a single relation.
 
     Args:
-        source: The relation's number.
+        source: The number that identifies this relation in the statement.
     """
 
     def __init__(self, source: int) -> None:

@@ -1,4 +1,4 @@
-"""FOR UPDATE and its like: whose rows a query locks, and how strongly.
+"""Bind locking clauses such as FOR UPDATE: determine the tables whose rows are locked, and the lock strength.
 
 Source: PostgreSQL 15, SELECT, "The Locking Clause"; `transformLockingClause` and `CheckSelectLocking` in `analyze.c`.
 """
@@ -58,11 +58,11 @@ def _sources(body: BoundSelect) -> set[int]:
 
 
 class _Locks:
-    """Of one clause; queries in FROM are locked with the others.
+    """Applies one locking clause to a query, including the subqueries in its FROM.
 
     Args:
-        word: The clause, as errors call it.
-        wait: See `parse.tree.Locking`.
+        word: The clause's name in error messages.
+        wait: The wait policy; see `query.parse.tree.Locking`.
     """
 
     def __init__(self, word: str, wait: str, context: Context) -> None:

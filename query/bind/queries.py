@@ -1,4 +1,4 @@
-"""Queries: SELECT with its clauses in PostgreSQL's order, VALUES, set operations, WITH.
+"""Bind SELECT, VALUES, set operations and WITH. Clauses are bound in the same order as in PostgreSQL.
 
 Source: PostgreSQL 15, chapter 7; `analyze.c`, `parse_clause.c`, `parse_cte.c`, `parse_agg.c`.
 """
@@ -50,7 +50,7 @@ NAMELESS = "?column?"
 
 
 class Binder(Sources, Grouping):
-    """Binds queries; one for each statement."""
+    """Resolves the names and types in a query. Use one instance per statement."""
 
     resolves_unknown = True
     """Whether results of the next query whose type nothing tells are texts; INSERT and UNION may know better."""

@@ -1,4 +1,4 @@
-"""The fields of records."""
+"""Bind field access and NULL tests on composite values."""
 
 from __future__ import annotations
 

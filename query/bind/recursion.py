@@ -1,4 +1,4 @@
-"""WITH RECURSIVE: in which order its queries are understood, and whether those that speak of themselves may do so.
+"""Sort the CTEs of WITH RECURSIVE by dependency, and validate their recursive references.
 
 Source: PostgreSQL 15, `parse_cte.c` (TopologicalSort, checkWellFormedRecursion).
 """
@@ -96,7 +96,7 @@ def _check(each: tree.CommonTable, query: tree.Query) -> None:
 
 
 class _Looking:
-    """Looks for a query's own name in it."""
+    """Checks that a recursive CTE references itself at most once, and only in an allowed position."""
 
     def __init__(self, name: str) -> None:
         self._name = name

@@ -1,6 +1,8 @@
-"""What one expression comes to when some of its parts are constants: `false AND …`, `coalesce(1, …)`.
+"""Simplify expressions that have some constant operands, such as `false AND …` and `coalesce(1, …)`.
 
-What is left out is never computed, and cannot fail. Source: PostgreSQL 15, `eval_const_expressions` in `clauses.c`.
+Eliminated operands are never evaluated, so they cannot raise errors.
+
+Source: PostgreSQL 15, `eval_const_expressions` in `clauses.c`.
 """
 
 from __future__ import annotations

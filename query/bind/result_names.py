@@ -1,4 +1,4 @@
-"""How PostgreSQL calls a result that nobody has named.
+"""Choose PostgreSQL's default name for a result column that has no alias.
 
 Source: `FigureColname` in `parse_target.c`.
 """

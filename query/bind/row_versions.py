@@ -1,6 +1,6 @@
-"""`xmax = 0` in the RETURNING of an INSERT, by which programs tell an inserted row from one that ON CONFLICT updated.
+"""Support `INSERT … RETURNING xmax = 0`, which clients use to distinguish inserted rows from upsert updates.
 
-Rows have no transaction ids here. So `xmax` exists only where it is compared with 0, and is refused elsewhere.
+Rows have no transaction ids here, so `xmax` is accepted only in a comparison with 0.
 """
 
 from __future__ import annotations

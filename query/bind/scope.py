@@ -1,4 +1,4 @@
-"""What names mean at a place in a statement: the relations of FROM, those of the queries around it, and WITH.
+"""Name scopes for binding: the FROM items, outer queries and CTEs visible at a point in a statement.
 
 Source: PostgreSQL 15, `parse_relation.c`.
 """
@@ -21,7 +21,7 @@ OF_VERSIONS = ("xmin", "xmax", "cmin", "cmax")
 
 @dataclass(frozen=True, slots=True)
 class Visible:
-    """A column that can be named."""
+    """A column that is in scope, with the expression that its name resolves to."""
 
     name: str
     value: Bound
@@ -30,7 +30,7 @@ class Visible:
 
 @dataclass(frozen=True, slots=True)
 class Relation:
-    """One of FROM, by the name that it has there."""
+    """A FROM item with its columns, under its name or alias."""
 
     name: str  # "": none, such as a join
     schema: str  # of a table without an alias
@@ -43,11 +43,11 @@ class Relation:
 
 @dataclass(frozen=True, slots=True)
 class Namespace:
-    """What FROM, or a part of it, makes known.
+    """The relations and columns that a FROM clause, or part of one, brings into scope.
 
     Args:
-        relations: By whose names columns can be qualified.
-        columns: What `*` means, in this order, and where a column without its relation's name is looked for.
+        relations: The relations whose names can qualify a column.
+        columns: The columns that `*` expands to, in order. Unqualified column names are looked up here.
     """
 
     relations: tuple[Relation, ...] = ()
@@ -82,7 +82,7 @@ class Namespace:
 
 @dataclass(frozen=True, slots=True)
 class Common:
-    """A query of WITH that can be named."""
+    """A CTE that is in scope."""
 
     number: int
     outputs: tuple[Output, ...]
@@ -90,7 +90,7 @@ class Common:
 
 @dataclasses.dataclass(slots=True)
 class Clause:
-    """Where in a query an expression stands, and what was found in it."""
+    """The clause being bound: whether it allows aggregates and window functions, and whether it contains any."""
 
     name: str  # as errors have it: WHERE, GROUP BY …
     aggregates: bool = False  # whether they may stand here
@@ -101,13 +101,13 @@ class Clause:
 
 @dataclasses.dataclass(slots=True)
 class Scope:
-    """One query's names, and those around it.
+    """The names visible in one query, linked to the scope of the enclosing query.
 
     Args:
-        namespace: Its own relations, as far as they are known.
-        outer: The scope of the query that this one stands in.
-        common: The queries of WITH, by name.
-        lateral: It is not a query's own scope, but that of a part of its FROM, which may speak of what stands before.
+        namespace: The query's own relations that have been bound so far.
+        outer: The scope of the enclosing query.
+        common: The CTEs, by name.
+        lateral: Whether this is the scope of a LATERAL item, which may reference earlier FROM items.
     """
 
     namespace: Namespace = field(default_factory=Namespace)

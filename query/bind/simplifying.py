@@ -1,6 +1,7 @@
-"""A query that is understood is made as simple as PostgreSQL's planner makes it, for that decides which errors it has.
+"""Simplify a bound query as PostgreSQL's planner does, because that determines which errors it can raise.
 
-Constant columns of a plain query in FROM are constants around it, too; a column that nobody reads cannot fail.
+Constant columns of a simple subquery in FROM are propagated to the outer query. Unused columns cannot raise errors.
+
 Source: PostgreSQL 15, `pull_up_subqueries` in `prepjointree.c`, `remove_unused_subquery_outputs` in `allpaths.c`.
 """
 
@@ -62,7 +63,7 @@ def _holders(kind: type) -> tuple[str, ...]:
 
 
 class _Simplifier:
-    """One for each statement."""
+    """Propagates constants and removes unused subquery outputs. Use one instance per statement."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

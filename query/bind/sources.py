@@ -1,4 +1,4 @@
-"""FROM: tables, views, queries, functions and what joins them, and the names that they make known.
+"""Bind the FROM clause (tables, views, subqueries, functions and joins) and bring its names into scope.
 
 Source: PostgreSQL 15, `parse_clause.c`, `parse_relation.c`.
 """

@@ -1,4 +1,4 @@
-"""What a statement changes: a table, or what a view shows of one.
+"""Resolve the target of INSERT, UPDATE or DELETE to a base table, through any updatable views.
 
 Source: PostgreSQL 15, `rewriteHandler.c` (rewriteTargetView).
 """
@@ -30,12 +30,12 @@ REFUSED = {
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """A table as the statement knows it.
+    """The base table that a DML statement modifies, as seen through any views.
 
     Args:
-        named: It, with the name and the columns that the statement can name; what a view computes has the number 0.
-        namespace: What its row makes known.
-        conditions: What is true of each row that the statement can see.
+        named: The table with the name and columns visible to the statement. Columns that a view computes have number 0.
+        namespace: The names that the target row brings into scope.
+        conditions: The filters that a row must pass to be visible to the statement.
     """
 
     table: Table
@@ -45,7 +45,7 @@ class Changed:
 
 
 class ThroughViews(Binder):
-    """Binds what is said of a view to the table below."""
+    """Binds DML on an updatable view to the underlying table."""
 
     def changed(
         self, relation: Table | View, source: int, alias: tree.Alias | None, kind: str, privileges: str

@@ -1,6 +1,6 @@
-"""Statements that change rows within WITH: they become steps, and whoever names one reads the rows that it returned.
+"""Bind data-modifying CTEs as steps that run before the main statement, which reads their RETURNING rows.
 
-If there is one of them, the plain queries beside it are steps, too: so each is asked once, whoever reads it.
+The read-only CTEs of the same WITH clause also become steps, so each runs once however many statements read it.
 
 Source: PostgreSQL 15, section 7.8.4, "Data-Modifying Statements in WITH"; `parse_cte.c`.
 """
@@ -28,7 +28,7 @@ from query.types import INT8
 
 
 class StatementBinder(ChangeBinder):
-    """Binds any statement that has a plan; one for each."""
+    """Binds any query or DML statement, including data-modifying CTEs. Use one instance per statement."""
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)

@@ -1,8 +1,7 @@
-"""A statement that is understood: each name is an object of the catalog, each expression has a type, and each operator
-is one of PostgreSQL's own functions.
+"""Nodes of bound queries: names are resolved, expressions are typed, and operators are PostgreSQL functions.
 
-It is what plans are made of; nothing here knows who executes it, or in which language. Equal expressions are equal.
-`source` is the number of a relation in the statement, and no two of them have the same.
+Plans are built from these nodes, which do not depend on the executor or its SQL dialect. Nodes compare by value.
+`source` is a number that uniquely identifies a relation within the statement.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ class Apply:
 
 @dataclass(frozen=True, slots=True)
 class Failing:
-    """A constant that cannot be computed: whoever comes by it is told the error."""
+    """A constant expression whose folding failed. The error is raised only if execution reaches this node."""
 
     type: int
     operand: Bound
@@ -65,7 +64,7 @@ class Failing:
 
 @dataclass(frozen=True, slots=True)
 class Relabel:
-    """The same stored form, taken for another type."""
+    """A binary-compatible cast, which changes the type but not the stored value."""
 
     type: int
     operand: Bound
@@ -75,7 +74,7 @@ class Relabel:
 
 @dataclass(frozen=True, slots=True)
 class Reread:
-    """A value written as text, and read as another type."""
+    """An I/O conversion cast, which formats a value as text and parses it as another type."""
 
     type: int
     operand: Bound
@@ -84,7 +83,7 @@ class Reread:
 
 @dataclass(frozen=True, slots=True)
 class EachElement:
-    """A cast of an array's elements: `cast` speaks of one, which it calls `Input` 0."""
+    """An element-wise array cast. Within `cast`, `Input` 0 stands for the current element."""
 
     type: int
     operand: Bound
@@ -113,7 +112,7 @@ class IsWhat:
 
 @dataclass(frozen=True, slots=True)
 class IsSame:
-    """IS NOT DISTINCT FROM, of two values of one type that `equal` compares."""
+    """IS NOT DISTINCT FROM between two values of one type. `equal` names the equality function."""
 
     equal: str  # the function
     left: Bound
@@ -124,7 +123,7 @@ class IsSame:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """CASE with conditions alone."""
+    """A searched CASE expression: `CASE WHEN condition THEN …`."""
 
     type: int
     branches: tuple[tuple[Bound, Bound], ...]
@@ -143,7 +142,7 @@ class FirstKnown:
 
 @dataclass(frozen=True, slots=True)
 class Extreme:
-    """GREATEST and LEAST, which pass over NULL."""
+    """GREATEST or LEAST. Both ignore NULL arguments."""
 
     type: int
     items: tuple[Bound, ...]
@@ -153,7 +152,7 @@ class Extreme:
 
 @dataclass(frozen=True, slots=True)
 class Among:
-    """IN, of a list whose values are compared by `equal`."""
+    """IN with a value list. `equal` names the equality function."""
 
     equal: str
     operand: Bound
@@ -164,7 +163,7 @@ class Among:
 
 @dataclass(frozen=True, slots=True)
 class ComparedWith:
-    """ANY, ALL and IN of a query's rows: `condition` speaks of one row, whose columns it calls those of `source`."""
+    """ANY, ALL or IN with a subquery. `condition` tests one subquery row, exposed as the relation `source`."""
 
     condition: Bound
     query: BoundQuery
@@ -178,7 +177,7 @@ class ComparedWith:
 
 @dataclass(frozen=True, slots=True)
 class ComparedWithItems:
-    """ANY and ALL of an array: `condition` speaks of one element, which it calls column 1 of `source`."""
+    """ANY or ALL with an array. `condition` tests one element, exposed as column 1 of the relation `source`."""
 
     condition: Bound
     array: Bound
@@ -200,7 +199,7 @@ class HasRows:
 
 @dataclass(frozen=True, slots=True)
 class OnlyValue:
-    """A query that gives one value: 21000 if it has several rows."""
+    """A scalar subquery. It raises SQLSTATE 21000 if it returns more than one row."""
 
     type: int
     query: BoundQuery
@@ -226,7 +225,7 @@ class ArrayOfItems:
 
 @dataclass(frozen=True, slots=True)
 class RowOf:
-    """ROW(…), or the whole row of a relation, which is NULL where an outer join has found none."""
+    """ROW(…), or a whole-row reference. The latter is NULL when an outer join finds no match."""
 
     type: int
     items: tuple[Bound, ...]
@@ -237,7 +236,7 @@ class RowOf:
 
 @dataclass(frozen=True, slots=True)
 class Grouped:
-    """GROUPING: a bit for each of these, the last one the lowest, which is set where the row is not grouped by it."""
+    """GROUPING(…): a bit mask of the arguments absent from the current grouping set. The last is the lowest bit."""
 
     items: tuple[Bound, ...]
     type: int = INT4
@@ -326,7 +325,7 @@ class TableScan:
 
 @dataclass(frozen=True, slots=True)
 class SystemScan:
-    """A table of `pg_catalog` or `information_schema`, whose rows follow from the catalog."""
+    """A scan of a `pg_catalog` or `information_schema` table, whose rows are derived from the catalog."""
 
     source: int
     name: str
@@ -334,7 +333,7 @@ class SystemScan:
 
 @dataclass(frozen=True, slots=True)
 class Derived:
-    """A query in FROM; a view, too."""
+    """A subquery or an expanded view in FROM."""
 
     source: int
     query: BoundQuery
@@ -343,7 +342,7 @@ class Derived:
 
 @dataclass(frozen=True, slots=True)
 class CommonScan:
-    """A query of WITH, by its number."""
+    """A scan of the CTE whose number is `common`."""
 
     source: int
     common: int
@@ -351,7 +350,7 @@ class CommonScan:
 
 @dataclass(frozen=True, slots=True)
 class FunctionScan:
-    """The rows of a function; with its number as the last column if `ordinality`."""
+    """A scan of a function's result. If `ordinality` is set, the row number is added as the last column."""
 
     source: int
     function: str
@@ -364,7 +363,7 @@ class FunctionScan:
 
 @dataclass(frozen=True, slots=True)
 class Zipped:
-    """The rows of several functions side by side, NULL where one of them has no more."""
+    """The results of several functions side by side, as in ROWS FROM. Shorter results are padded with NULL."""
 
     source: int
     scans: tuple[FunctionScan, ...]
@@ -414,7 +413,7 @@ class BoundSet:
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """A column of a query's rows."""
+    """A result column of a query."""
 
     name: str
     type: int

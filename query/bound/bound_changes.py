@@ -1,7 +1,7 @@
-"""INSERT, UPDATE and DELETE, understood: which rows, and what becomes of each column.
+"""Nodes of bound INSERT, UPDATE and DELETE statements: the affected rows and their new column values.
 
-`source` is the changed table's number in the statement. In `returning` and `checks` its columns are those of the new
-row.
+`source` is the number of the target table within the statement. In `returning` and `checks`, its columns refer to the
+new row.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from query.catalog.definitions import Table
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """A CHECK constraint, or that of a view."""
+    """A CHECK constraint, or a view's WITH CHECK OPTION condition."""
 
     name: str
     condition: Bound
@@ -21,7 +21,7 @@ class Checked:
 
 @dataclass(frozen=True, slots=True)
 class OnConflict:
-    """What happens where a row with the same key is there; `excluded` is the number of the one that was to be new."""
+    """A bound ON CONFLICT clause. `excluded` is the relation number of the row proposed for insertion."""
 
     keys: tuple[int, ...]  # numbers of keys and indexes that count; (): all
     excluded: int
@@ -32,10 +32,10 @@ class OnConflict:
 
 @dataclass(frozen=True, slots=True)
 class BoundChange:
-    """One of the three.
+    """A bound INSERT, UPDATE or DELETE.
 
-    An INSERT gives a value for each column, an UPDATE for those that it sets. Rows are those of `rows`, without it a
-    single one.
+    `values` covers every column for an INSERT, and the assigned columns for an UPDATE. `rows` supplies the input rows;
+    if it is None, there is a single row.
     """
 
     kind: str  # insert, update, delete
@@ -55,7 +55,7 @@ class BoundChange:
 
 @dataclass(frozen=True, slots=True)
 class BoundStep:
-    """A statement of WITH that is carried out before the others can read its rows, which they do by its number."""
+    """A CTE that runs before the main statement. Later statements look up its result by `number`."""
 
     number: int
     statement: BoundQuery | BoundChange

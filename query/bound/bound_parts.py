@@ -1,4 +1,4 @@
-"""Going through expressions that are understood: what each of them is made of."""
+"""Walk and rewrite bound expressions."""
 
 from __future__ import annotations
 

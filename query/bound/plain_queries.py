@@ -1,4 +1,4 @@
-"""A plain query in FROM is as good as a part of the one around it: their conditions are tested in one order.
+"""Pull a simple FROM subquery up into its outer query, so that the conditions of both are ordered together.
 
 Source: PostgreSQL 15, `pull_up_simple_subquery` and `is_simple_subquery` in `prepjointree.c`.
 """

@@ -1,7 +1,6 @@
-"""Where the rows of a cursor's query lie in their tables: UPDATE and DELETE … WHERE CURRENT OF it want to know.
+"""Add row identifiers to a cursor's query, for UPDATE and DELETE … WHERE CURRENT OF.
 
-Source: PostgreSQL 15, `execCurrent.c`, which asks the plan instead, and so takes some queries that sort, and others
-not.
+Source: PostgreSQL 15, `execCurrent.c`, which inspects the plan instead and so accepts only some sorted queries.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What gives something else each time, as `random()` does, is computed once wherever it was written once.
+"""Ensure that a volatile call such as `random()` is evaluated once, even if the generated SQL reuses its value.
 
-SQLite cannot name a value within an expression. So one function puts it aside, and another one gives it back.
+SQLite cannot name a value within an expression, so one helper function saves the value and another retrieves it.
 
 Source: PostgreSQL 15, section 38.7, "Function Volatility Categories".
 """

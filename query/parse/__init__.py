@@ -1,5 +1,5 @@
-"""SQL as people write it becomes a tree by PostgreSQL's grammar.
+"""Parse SQL text into syntax trees, following PostgreSQL's grammar.
 
-`statement.parse` is the way in. Nothing here knows what a name means. Why the grammar is ours is told in
-docs/design/sql.md.
+The entry point is `query.parse.statement.parse`. Names are not resolved here. docs/design/sql.md explains why the
+project has its own parser.
 """

@@ -1,4 +1,4 @@
-"""The trees of what ALTER TABLE, and ALTER of other things, can do; one statement can do several of them."""
+"""Syntax nodes for the subcommands of ALTER TABLE and other ALTER statements. A statement may have several."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class SetNotNull:
 
 @dataclass(frozen=True, slots=True)
 class SetIdentity:
-    """ADD GENERATED … AS IDENTITY; with `is_new` False it changes the one that is there."""
+    """ADD GENERATED … AS IDENTITY or, if `is_new` is false, a change to an existing identity column."""
 
     column: str
     always: bool | None
@@ -59,7 +59,7 @@ class DropIdentity:
 
 @dataclass(frozen=True, slots=True)
 class DropExpression:
-    """A generated column becomes a plain one."""
+    """DROP EXPRESSION, which turns a generated column into an ordinary one."""
 
     column: str
     if_exists: bool
@@ -118,7 +118,7 @@ class SetOwner:
 
 @dataclass(frozen=True, slots=True)
 class Tune:
-    """Something about PostgreSQL's disks and planner, which means nothing here, such as SET STATISTICS."""
+    """A subcommand that tunes PostgreSQL's storage or planner and has no effect here, such as SET STATISTICS."""
 
     what: str
 

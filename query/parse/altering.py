@@ -1,4 +1,4 @@
-"""ALTER, DROP, TRUNCATE and COMMENT.
+"""Parse ALTER, DROP, TRUNCATE and COMMENT.
 
 Source: PostgreSQL 15, `gram.y` (AlterTableStmt, RenameStmt, AlterObjectSchemaStmt, AlterOwnerStmt, DropStmt).
 """
@@ -67,7 +67,7 @@ OF_LOGS = (("set", "logged"), ("set", "unlogged"), ("set", "access", "method"))
 
 
 class Altering(Creating):
-    """Reads statements about what is there."""
+    """Parser for statements that alter or drop existing objects."""
 
     def alter(self) -> Definition:
         at = self.next.at

@@ -1,4 +1,4 @@
-"""Calls of functions, and what PostgreSQL writes in words and means as one: EXTRACT, TRIM, CURRENT_DATE.
+"""Parse function calls, including those with special syntax such as EXTRACT, TRIM and CURRENT_DATE.
 
 Source: PostgreSQL 15, `gram.y` (func_expr, func_expr_common_subexpr).
 """
@@ -24,7 +24,7 @@ FRAME_UNITS = ("rows", "range", "groups")
 
 
 class Calls(TypeNames):
-    """Reads calls; expressions and queries in them are read by the classes above."""
+    """Parser for function calls. Subclasses parse the expressions and subqueries in the arguments."""
 
     def operand(self) -> Expression:
         """An expression without AND, OR or comparisons outside of brackets."""

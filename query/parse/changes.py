@@ -1,4 +1,4 @@
-"""INSERT, UPDATE and DELETE.
+"""Parse INSERT, UPDATE and DELETE.
 
 Source: PostgreSQL 15, `gram.y` (InsertStmt, UpdateStmt, DeleteStmt).
 """
@@ -22,7 +22,7 @@ from query.parse.words import OF_FUNCTIONS, RESERVED
 
 
 class Changes(Queries):
-    """Reads statements that change rows."""
+    """Parser for INSERT, UPDATE and DELETE."""
 
     def change(self, common: tuple[CommonTable, ...], *, recursive: bool) -> Insert | Update | Delete:
         word = self.one_of("insert", "update", "delete")

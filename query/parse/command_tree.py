@@ -1,4 +1,7 @@
-"""The trees of statements that are for the session: transactions, parameters, cursors, COPY. See `tree` for `at`."""
+"""Syntax nodes for session commands: transaction control, settings, cursors and COPY.
+
+`at` is the node's character offset in the SQL text.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ Names = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Modes:
-    """Of a transaction; what was not said is "" or None."""
+    """Transaction modes: isolation level, READ ONLY and DEFERRABLE. An unspecified mode is "" or None."""
 
     isolation: str = ""  # read uncommitted, read committed, repeatable read, serializable
     read_only: bool | None = None
@@ -80,7 +83,7 @@ class SetConstraints:
 
 @dataclass(frozen=True, slots=True)
 class SetParameter:
-    """SET in all its spellings: SET TIME ZONE is that of `timezone`."""
+    """Any form of SET for a session setting. For example, SET TIME ZONE is parsed as setting `timezone`."""
 
     name: str
     values: Names | None  # None: DEFAULT
@@ -181,7 +184,7 @@ class Explain:
 
 @dataclass(frozen=True, slots=True)
 class Maintain:
-    """ANALYZE, VACUUM, REINDEX, CLUSTER and CHECKPOINT: the store sees to that by itself."""
+    """ANALYZE, VACUUM, REINDEX, CLUSTER or CHECKPOINT. The store does such maintenance automatically."""
 
     what: str
     tables: tuple[Names, ...]

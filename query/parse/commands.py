@@ -1,4 +1,4 @@
-"""Prepared statements, cursors, COPY, EXPLAIN, and what looks after PostgreSQL's tables.
+"""Parse prepared-statement and cursor commands, COPY, EXPLAIN, and maintenance commands such as VACUUM.
 
 Source: PostgreSQL 15, `gram.y` (PrepareStmt, DeclareCursorStmt, FetchStmt, CopyStmt, ExplainStmt, VacuumStmt).
 """
@@ -47,7 +47,7 @@ OLD_COPY = frozenset(
 
 
 class Commands(Transactions):
-    """Reads what is for the session, and no transaction."""
+    """Parser for session commands other than transaction control."""
 
     # --- prepared statements ----------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""CREATE.
+"""Parse CREATE statements.
 
 Source: PostgreSQL 15, `gram.y` (CreateStmt, IndexStmt, ViewStmt, CreateSeqStmt, CreateSchemaStmt, CreatedbStmt).
 """
@@ -42,7 +42,7 @@ INDEX_METHODS = ("btree", "hash", "gin", "gist", "brin")
 
 
 class Creating(Members):
-    """Reads CREATE."""
+    """Parser for CREATE statements."""
 
     def create(self) -> Definition | Execute:
         at = self.next.at

@@ -1,4 +1,4 @@
-"""The trees of statements that define something: CREATE, ALTER, DROP and their like. See `tree` for what `at` is."""
+"""Syntax nodes for DDL statements. `at` is the node's character offset in the SQL text."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class CreateTableAs:
 
 @dataclass(frozen=True, slots=True)
 class IndexKey:
-    """A column's name, or an expression, and how it is ordered."""
+    """One key of CREATE INDEX: a column or an expression, with its sort order and operator class."""
 
     key: SortKey
     operator_class: Names = ()
@@ -110,7 +110,10 @@ class CreateSchema:
 
 @dataclass(frozen=True, slots=True)
 class RoleOption:
-    """`NOLOGIN` is ("login", False); for `role`, `admin` and `in role` the value is names."""
+    """An option of CREATE ROLE or ALTER ROLE; for example, NOLOGIN is ("login", False).
+
+    The value of `role`, `admin` and `in role` is a tuple of role names.
+    """
 
     name: str
     value: bool | str | int | tuple[RoleName, ...] | None
@@ -160,7 +163,7 @@ class AlterRole:
 
 @dataclass(frozen=True, slots=True)
 class AlterRoleSetting:
-    """What the role's sessions begin with."""
+    """ALTER ROLE … SET or RESET, which changes a setting's default for the role's sessions."""
 
     name: RoleName
     parameter: str  # "": RESET ALL
@@ -221,7 +224,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class GrantRole:
-    """A role's members are given to it, or taken."""
+    """GRANT or REVOKE of role membership."""
 
     roles: Names
     members: tuple[RoleName, ...]

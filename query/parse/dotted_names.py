@@ -1,4 +1,7 @@
-"""Names within texts, as `regclass` and its like take them. Source: PostgreSQL 15, `SplitIdentifierString`."""
+"""Split a string into the parts of a qualified name, for the input of `regclass` and similar types.
+
+Source: PostgreSQL 15, `SplitIdentifierString`.
+"""
 
 from __future__ import annotations
 

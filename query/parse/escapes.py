@@ -1,4 +1,4 @@
-"""Letters that are written by their numbers: `E'\\x61'`, `U&'\\0061'`.
+r"""Decode escape sequences in string literals, such as `E'\x61'` and `U&'\0061'`.
 
 Source: PostgreSQL 15, section 4.1.2; `scan.l` and `parser.c` (str_udeescape).
 """

@@ -1,4 +1,4 @@
-"""Expressions, by the strength of their operators.
+"""Parse expressions by operator precedence.
 
 Source: PostgreSQL 15, section 4.1.6 (operator precedence) and `gram.y` (a_expr, c_expr).
 """
@@ -51,7 +51,7 @@ MEMBERS = ("between", "in", "like", "ilike", "similar")
 
 
 class Expressions(Calls):
-    """Reads expressions; a query in brackets is read by whoever knows queries (`queries.Queries`)."""
+    """Parser for expressions. The subclass `query.parse.queries.Queries` parses subqueries."""
 
     def expression(self) -> Expression:
         return self.deeper(lambda: self._stronger(OR))

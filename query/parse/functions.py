@@ -1,4 +1,4 @@
-"""CREATE FUNCTION, function signatures, and DO.
+"""Parse CREATE FUNCTION, function signatures and DO.
 
 Source: PostgreSQL 15, `gram.y` (CreateFunctionStmt, function_with_argtypes, DoStmt).
 """
@@ -43,7 +43,7 @@ def needs_engine(what: str, at: int = -1) -> SqlError:
 
 
 class Functions(Parameters):
-    """Reads the statements and clauses that describe functions."""
+    """Parser for the statements and clauses that describe functions."""
 
     def do(self) -> Do:
         at = self.next.at

@@ -1,4 +1,4 @@
-"""CREATE, ALTER, DROP and COMMENT for enums, functions, triggers and extensions; DROP for the kinds that we lack.
+"""Parse DDL for enums, functions, triggers and extensions, and DROP for unsupported kinds of object.
 
 Source: PostgreSQL 15, `gram.y` (DefineStmt, AlterEnumStmt, CreateTrigStmt, CreateExtensionStmt, DropStmt).
 """
@@ -43,7 +43,7 @@ UNQUALIFIED = (
 
 
 class Members(Roles):
-    """Reads statements about the objects of a database that are not relations."""
+    """Parser for statements about database objects other than relations."""
 
     def create_type(self, at: int) -> CreateEnum:
         name = self.names()

@@ -1,4 +1,4 @@
-"""SET, RESET and SHOW, in all their spellings.
+"""Parse all forms of SET, RESET and SHOW.
 
 Source: PostgreSQL 15, `gram.y` (VariableSetStmt, VariableResetStmt, VariableShowStmt).
 """
@@ -18,7 +18,7 @@ LEVELS = (("read", "uncommitted"), ("read", "committed"), ("repeatable", "read")
 
 
 class Parameters(TableParts):
-    """Reads statements about the session's parameters, and a transaction's modes."""
+    """Parser for SET, RESET, SHOW and transaction modes."""
 
     def set(self) -> Command:
         at = self.next.at

@@ -1,4 +1,4 @@
-"""SELECT, VALUES, WITH and what combines them.
+"""Parse SELECT, VALUES, WITH and set operations.
 
 Source: PostgreSQL 15, `gram.y` (SelectStmt).
 """
@@ -51,7 +51,7 @@ STARTS = ("select", "values", "with", "table")
 
 
 class Queries(Expressions):
-    """Reads queries; statements that change rows within WITH are read by whoever knows them (`changes.Changes`)."""
+    """Parser for queries. The subclass `query.parse.changes.Changes` parses data-modifying statements in WITH."""
 
     def change(self, common: tuple[CommonTable, ...], *, recursive: bool) -> Insert | Update | Delete:
         raise NotImplementedError

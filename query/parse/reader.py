@@ -1,4 +1,4 @@
-"""Reading tokens one after the other: what all of the grammar's files build on."""
+"""The token cursor that is the base class of all SQL parser classes."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ DEPTH_MAX = 300
 
 
 class Reader:
-    """A place in a list of tokens.
+    """A cursor over a list of tokens.
 
     Args:
-        text: Of the script.
-        tokens: Of the same, with their end.
+        text: The SQL script.
+        tokens: The script's tokens, including the end-of-input token.
     """
 
     def __init__(self, text: str, tokens: list[Token]) -> None:

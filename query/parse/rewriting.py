@@ -1,4 +1,4 @@
-"""Going through trees, and making others out of them."""
+"""Walk and rewrite syntax trees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Roles, and what they may: CREATE ROLE, ALTER ROLE, GRANT, REVOKE.
+"""Parse CREATE ROLE, ALTER ROLE, GRANT and REVOKE.
 
 Source: PostgreSQL 15, `gram.y` (CreateRoleStmt, AlterRoleStmt, GrantStmt, GrantRoleStmt, ReassignOwnedStmt).
 """
@@ -38,7 +38,7 @@ NOT_GRANTED = (
 
 
 class Roles(Functions):
-    """Reads statements about roles."""
+    """Parser for statements about roles and privileges."""
 
     def role_name(self) -> RoleName:
         if word := self.one_of(*SESSION_ROLES):

@@ -1,4 +1,4 @@
-"""The trees of statements about enums, functions, triggers and extensions, and of DO."""
+"""Syntax nodes for DO and for statements about enums, functions, triggers and extensions."""
 
 from __future__ import annotations
 

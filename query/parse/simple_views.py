@@ -1,4 +1,4 @@
-"""Views whose rows can be changed: they show those of one table, or of another such view.
+"""Decide whether a view is automatically updatable: it must select from one table or one updatable view.
 
 Source: PostgreSQL 15, `rewriteHandler.c` (view_query_is_auto_updatable).
 """

@@ -1,4 +1,4 @@
-"""From text to the tree of a statement: the way into this package."""
+"""The parser's entry points, which turn SQL text into syntax trees."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NOT_HERE = ("call", "import", "load", "security")
 
 
 class Statements(Commands):
-    """Reads one statement after the other."""
+    """The complete SQL parser, which dispatches on each statement's first keyword."""
 
     def statement(self) -> Statement:
         read = self._reader(self.next.text) if self.next.kind is Kind.WORD else None

@@ -1,4 +1,4 @@
-"""What tables are made of: columns, constraints, and the options of sequences.
+"""Parse column definitions, constraints and sequence options.
 
 Source: PostgreSQL 15, `gram.y` (columnDef, ColConstraint, TableConstraint, SeqOptElem).
 """
@@ -33,7 +33,7 @@ Timing = tuple[bool, bool, bool]
 
 
 class _Said:
-    """What is known of a column so far."""
+    """The clauses of a column definition that have been parsed so far."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -51,7 +51,7 @@ class _Said:
 
 
 class TableParts(Changes):
-    """Reads what stands between the brackets of CREATE TABLE."""
+    """Parser for the columns, constraints and LIKE clauses of CREATE TABLE."""
 
     def element(self) -> Element:
         if self.is_word("like"):

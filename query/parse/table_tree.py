@@ -1,4 +1,4 @@
-"""The trees of what tables are made of: columns, constraints, and the sequences behind them."""
+"""Syntax nodes for column definitions, constraints and sequence options."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ShardOptions = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class RoleName:
-    """A role by its name, or by what it is for the session."""
+    """A reference to a role, by name or by a keyword such as CURRENT_USER."""
 
     name: str
     is_keyword: bool = False  # current_user, session_user, public
@@ -25,7 +25,10 @@ class RoleName:
 
 @dataclass(frozen=True, slots=True)
 class SequenceOption:
-    """`INCREMENT BY 2` is ("increment", 2); NO MINVALUE is ("minvalue", None); RESTART alone is ("restart", None)."""
+    """A sequence option as a name and a value.
+
+    INCREMENT BY 2 is ("increment", 2), NO MINVALUE is ("minvalue", None), and a bare RESTART is ("restart", None).
+    """
 
     name: str  # as, start, increment, minvalue, maxvalue, cache, cycle, restart, owned by, sequence name
     value: int | bool | TypeName | Names | None
@@ -94,7 +97,7 @@ class ColumnClause:
 
 @dataclass(frozen=True, slots=True)
 class LikeClause:
-    """LIKE, with all that was INCLUDED and not EXCLUDED again."""
+    """The LIKE clause of CREATE TABLE, with the options that remain after applying INCLUDING and EXCLUDING."""
 
     table: Names
     including: Names

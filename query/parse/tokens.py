@@ -1,8 +1,8 @@
-"""What a statement's text is made of, by PostgreSQL's lexical rules.
+"""Tokenize SQL text by PostgreSQL's lexical rules.
 
-Each pattern is possessive: no text makes it look at a character twice.
+All patterns are possessive, so no input causes backtracking.
 
-Source: PostgreSQL 15, section 4.1; `scan.l`, whose names the patterns have.
+Source: PostgreSQL 15, section 4.1; `scan.l`, from which the patterns take their names.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""BEGIN, COMMIT, ROLLBACK and savepoints.
+"""Parse BEGIN, COMMIT, ROLLBACK and savepoint commands.
 
 Source: PostgreSQL 15, `gram.y` (TransactionStmt).
 """
@@ -20,7 +20,7 @@ from query.parse.command_tree import (
 
 
 class Transactions(Altering):
-    """Reads statements about transactions."""
+    """Parser for transaction control statements."""
 
     def transaction(self) -> Command:
         at = self.next.at

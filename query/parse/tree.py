@@ -1,6 +1,7 @@
-"""The tree of a statement: what was written, and where; nothing of it is understood yet.
+"""Syntax nodes for expressions, queries and DML, before names and types are resolved.
 
-`at` counts characters from 0, for the position in an error. Names are lists of parts: `a.b.c` is ("a", "b", "c").
+`at` is a zero-based character offset, used for error positions. A qualified name is a tuple: `a.b.c` is ("a", "b",
+"c").
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from mesh.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Name:
-    """A column, or whatever else a name can be there; the last part is `*` for all columns."""
+    """A possibly qualified name in an expression, usually of a column. A last part of `*` means all columns."""
 
     parts: tuple[str, ...]
     at: int
@@ -33,7 +34,7 @@ class Parameter:
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """An operator by its own name: LIKE is `~~`, NOT LIKE `!~~`, as PostgreSQL has it."""
+    """An operator expression, with PostgreSQL's internal operator name: LIKE is `~~` and NOT LIKE is `!~~`."""
 
     operator: str
     left: Expression | None  # None: it stands before its operand
@@ -43,7 +44,7 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class Logic:
-    """AND, OR; NOT with one operand."""
+    """AND, OR or NOT. NOT has a single operand."""
 
     operator: str
     operands: tuple[Expression, ...]
@@ -82,7 +83,7 @@ class Between:
 
 @dataclass(frozen=True, slots=True)
 class Within:
-    """IN, of a list or of a query's rows."""
+    """IN with a value list or a subquery."""
 
     operand: Expression
     among: tuple[Expression, ...] | Query
@@ -92,7 +93,7 @@ class Within:
 
 @dataclass(frozen=True, slots=True)
 class Quantified:
-    """`x > ANY (…)`, of an array or of a query's rows."""
+    """An ANY or ALL comparison with an array or a subquery, such as `x > ANY (…)`."""
 
     left: Expression
     operator: str
@@ -111,7 +112,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A function, an aggregate or a window function; and what is written as one, such as COALESCE."""
+    """A call of a function, aggregate or window function, or a construct with call syntax such as COALESCE."""
 
     name: tuple[str, ...]
     arguments: tuple[Expression, ...]
@@ -156,7 +157,7 @@ class Array:
 
 @dataclass(frozen=True, slots=True)
 class SubQuery:
-    """A query in brackets where a value is wanted; with `exists`, whether it has rows."""
+    """A scalar subquery or, if `exists` is set, an EXISTS test."""
 
     query: Query
     exists: bool
@@ -174,7 +175,7 @@ class Subscript:
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """`(x).name`, or `(x).*`"""
+    """Field selection from a composite value: `(x).name` or `(x).*`."""
 
     operand: Expression
     name: str
@@ -190,7 +191,7 @@ class Collate:
 
 @dataclass(frozen=True, slots=True)
 class Default:
-    """DEFAULT, where a column's value is wanted."""
+    """The keyword DEFAULT in place of a column's value."""
 
     at: int
 
@@ -255,7 +256,7 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What a row has: an expression, and its name if one was given."""
+    """An item of a SELECT or RETURNING list: an expression and its optional alias."""
 
     expression: Expression
     name: str
@@ -286,7 +287,7 @@ class QuerySource:
 
 @dataclass(frozen=True, slots=True)
 class CallSource:
-    """Functions in FROM; several are ROWS FROM (…)."""
+    """A function call in FROM, or several calls in ROWS FROM (…)."""
 
     calls: tuple[Call, ...]
     ordinality: bool
@@ -313,7 +314,7 @@ Source = TableSource | QuerySource | CallSource | Join
 
 @dataclass(frozen=True, slots=True)
 class GroupingSets:
-    """GROUPING SETS, ROLLUP or CUBE; each item is an expression, a Row of several, or another of these."""
+    """GROUPING SETS, ROLLUP or CUBE. Each item is an expression, a `Row` or a nested `GroupingSets`."""
 
     kind: str
     items: tuple[Expression | GroupingSets, ...]
@@ -350,7 +351,7 @@ class Combined:
 
 @dataclass(frozen=True, slots=True)
 class CommonTable:
-    """One of WITH."""
+    """A common table expression (CTE) in a WITH clause."""
 
     name: str
     columns: tuple[str, ...]
@@ -361,7 +362,7 @@ class CommonTable:
 
 @dataclass(frozen=True, slots=True)
 class Locking:
-    """FOR UPDATE and its like."""
+    """A row-locking clause such as FOR UPDATE."""
 
     strength: str  # update, no key update, share, key share
     tables: tuple[str, ...]
@@ -386,7 +387,7 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """`a = x`, or `(a, b) = (x, y)` with a Row or a query of one row."""
+    """An item of UPDATE's SET clause: `a = x`, or `(a, b) = …` with a row constructor or a single-row subquery."""
 
     columns: tuple[str, ...]
     value: Expression

@@ -1,4 +1,4 @@
-"""Types as people write them: `double precision`, `timestamp(3) with time zone`, `int[]`."""
+"""Parse type names such as `double precision`, `timestamp(3) with time zone` and `int[]`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ WITH_VARYING = {"character": "character varying", "char": "character varying", "
 
 
 class TypeNames(Reader):
-    """Reads types."""
+    """Parser for type names."""
 
     def expression(self) -> Expression:
         """See `expressions.Expressions`, which this is a part of."""

@@ -1,4 +1,4 @@
-"""Which words cannot be names, and where.
+"""SQL keywords, grouped by the contexts in which they cannot be used as identifiers.
 
 Source: `pg_get_keywords()` of PostgreSQL 15; appendix C.
 """

@@ -1,7 +1,7 @@
-"""Trees written back as text, as the catalog keeps expressions and queries, and as PostgreSQL shows them.
+"""Convert expression syntax trees back to SQL text, for storage in the catalog and for display.
 
-What is read from the text is the same tree, but for the places. Operators stand in brackets: nobody has to know how
-strongly they bind. The way in is `written_queries.written`.
+Parsing the text gives the same tree, apart from positions. Operator expressions are parenthesized, so precedence does
+not matter. The entry point is `query.parse.written_queries.written`.
 
 Source: PostgreSQL 15, `ruleutils.c`.
 """
@@ -45,7 +45,7 @@ def string(text: str) -> str:
 
 
 class ExpressionWriter:
-    """Writes expressions; queries in them are written by `written_queries.QueryWriter`."""
+    """Converts expressions to SQL text. The subclass `QueryWriter` handles subqueries."""
 
     def query(self, found: tree.Query) -> str:
         raise NotImplementedError

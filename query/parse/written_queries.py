@@ -1,4 +1,4 @@
-"""Queries, and changes of rows, written back as text: in lines, as PostgreSQL shows a view.
+"""Convert query and DML syntax trees back to SQL text, laid out like PostgreSQL's view definitions.
 
 Source: PostgreSQL 15, `ruleutils.c` (get_query_def).
 """
@@ -15,7 +15,7 @@ INNER = 8
 
 
 class QueryWriter(ExpressionWriter):
-    """Writes queries; `level` is how far to the right the lines of the present one begin."""
+    """Converts queries to SQL text. `level` is the indentation of the current query."""
 
     def __init__(self) -> None:
         self.level = 0

@@ -1,7 +1,7 @@
-"""The catalog as a statement sees it: all objects at one moment, found by name or number.
+"""Immutable snapshots of the catalog, with lookup by name or oid.
 
-It is frozen. A transaction that changes it works with its own from then on, made by `with_changes`; everybody else's is
-read anew when the store says that there is another one.
+A transaction that runs DDL continues with a private copy from `with_changes`. Other transactions reload the catalog
+when the store reports a new version.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def constraints_of(table: Table) -> tuple[Key | ForeignKey | Check, ...]:
 
 
 class Parts:
-    """What tables have of their own, over all tables."""
+    """Lookup maps over the constraints of all tables."""
 
     def __init__(self) -> None:
         self.owners: dict[int, int] = {}  # the tables of keys, foreign keys and checks
@@ -98,12 +98,13 @@ class Parts:
 
 
 class Catalog:
-    """All that there is.
+    """An immutable snapshot of all catalog objects.
 
     Args:
-        objects: By number; with each the entry that its definition is from, 0 for one that is not committed yet.
-        version: The last entry that changed any of them.
-        changes: How many times it was changed since, by the transaction that uses it: no two of them are equal.
+        objects: Maps each oid to the Raft log index of the object's definition (0 if uncommitted) and the object.
+        version: The index of the last log entry that changed any object.
+        changes: How often the owning transaction has changed the catalog since then. It distinguishes that
+            transaction's successive snapshots.
     """
 
     __slots__ = (

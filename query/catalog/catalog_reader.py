@@ -1,4 +1,4 @@
-"""The catalog out of the store's tables: read again when it has changed, and of that only what is new."""
+"""Load the catalog from the store's tables, rereading only the objects that have changed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Objects = Mapping[int, tuple[int, Object]]
 
 
 class CatalogReader:
-    """The newest catalog that somebody here has seen; all sessions of a process share it."""
+    """Loads the catalog and caches the newest version read. All sessions of a process share one reader."""
 
     def __init__(self) -> None:
         self._catalog: Catalog | None = None

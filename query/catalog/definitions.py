@@ -1,7 +1,7 @@
-"""What the catalog holds: a frozen record for each object, as it stands in the tables of the store and in the log.
+"""Immutable records of catalog objects, as saved in the store's tables and in the Raft log.
 
-An object has a number for life, as in PostgreSQL, and one definition at a time. Expressions and queries are kept in
-PostgreSQL's language, names resolved, and are understood anew when they are used.
+As in PostgreSQL, an object keeps its oid for life and has one definition at a time. Expressions and queries are stored
+as PostgreSQL SQL with resolved names, and are bound again when used.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PUBLIC = 0
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What somebody may do with an object."""
+    """The privileges that one role has been granted on an object."""
 
     role: int
     privileges: str  # PostgreSQL's letters: r SELECT, a INSERT, w UPDATE, d DELETE, D TRUNCATE, x REFERENCES, U, C, c …
@@ -97,7 +97,7 @@ class Schema:
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One of a table; the stored table calls it c1, c2 … by its number, which is never used again."""
+    """A table column. SQLite names it c1, c2, … after its number, which is never reused."""
 
     number: int  # from 1
     name: str
@@ -120,7 +120,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """PRIMARY KEY or UNIQUE; its index has the same number and name."""
+    """A PRIMARY KEY or UNIQUE constraint. Its index has the same oid and name."""
 
     oid: int
     name: str
@@ -157,7 +157,7 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """Where the rows of a table lie: the strategy gives each row a slot, and the slot map gives each slot a group."""
+    """The placement of a table's rows: `strategy` maps rows to slots, and `slot_map` maps slots to Raft groups."""
 
     strategy: str  # whole: all rows are in one slot
     slot_map: tuple[int, ...]
@@ -215,9 +215,10 @@ class DirectoryEntry:
 @CATALOG.message("catalog.sharded-table")
 @dataclass(frozen=True, slots=True)
 class ShardedTable(Table):
-    """A table whose `distribution` is one of these strategies in the home group.
+    """A table whose rows are divided among shards by a shard key. Its slot map names only the home Raft group.
 
-    It is a message of its own, so that older nodes can still read the definitions of whole tables during an upgrade.
+    It is a separate message type, so that older nodes can still read the definitions of unsharded tables during an
+    upgrade.
     """
 
     shard_key: int = 0  # a column's number
@@ -227,7 +228,7 @@ class ShardedTable(Table):
 
 @dataclass(frozen=True, slots=True)
 class IndexPart:
-    """What an index is ordered by, one after the other: a column, or an expression."""
+    """One key of an index: a column or an expression, with its sort order."""
 
     column: int  # 0: an expression; that of a unique index has a hidden column
     expression: str = ""
@@ -239,7 +240,7 @@ class IndexPart:
 @CATALOG.message("catalog.index")
 @dataclass(frozen=True, slots=True)
 class Index:
-    """One that CREATE INDEX has made."""
+    """An index created by CREATE INDEX, as opposed to one that backs a constraint."""
 
     oid: int
     schema: int
@@ -298,7 +299,7 @@ class View:
 @CATALOG.message("catalog.sequence")
 @dataclass(frozen=True, slots=True)
 class Sequence:
-    """Its next value stands in the store, outside of transactions."""
+    """A sequence's definition. The store tracks the next value separately, outside transactions."""
 
     oid: int
     schema: int

@@ -1,7 +1,8 @@
-"""In which groups the rows of a statement's tables lie.
+"""Find the Raft groups that store the rows of a statement's tables.
 
-Each table has a strategy and a slot map (`definitions.Distribution`). This program keeps rows in the home group alone;
-a table of which the catalog says anything else is refused, for what the home group has of it is not all of it.
+Each table has a strategy and a slot map (`query.catalog.definitions.Distribution`). This version supports only one
+group for rows, the home group. A table assigned to other groups is rejected, because the home group would have only
+part of its rows.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Who may do what: superusers everything, owners what they want with their own, all others what they were granted.
+"""Check privileges: superusers have all, owners have all on their own objects, and other roles need grants.
 
 Source: PostgreSQL 15, section 5.7; `aclchk.c`.
 """
@@ -128,7 +128,7 @@ def _on(column: int, letters: str) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class Rights:
-    """What a role is, with all that it is a member of."""
+    """A role's identity for privilege checks: itself, the roles it belongs to, and whether it is a superuser."""
 
     roles: frozenset[int]
     is_superuser: bool

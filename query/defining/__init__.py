@@ -1,5 +1,5 @@
-"""Statements that define something, as pure functions: the catalog as it was and the statement give what is to change.
+"""Plan DDL statements, as pure functions from a catalog and a statement to catalog changes.
 
-`plan.plan_definition` is the way in. Nothing here reads or writes a row: what has to
-be done with rows is told as steps, which the session carries out like any other statement.
+The entry point is `query.defining.plan.plan_definition`. This package reads and writes no rows. It returns such work as
+steps, which the session executes like ordinary statements.
 """

@@ -1,7 +1,8 @@
-"""Unique indexes that a definition asks for on rows that are there: plain ones on the same can be made ahead of them.
+"""Plan non-unique indexes to build in advance of new unique indexes on existing rows.
 
-A unique index has to be whole at once, and whoever writes waits for it. A plain one is filled bit by bit. One that has
-all rows becomes the unique one in a moment, when it goes with the same entry (`query.store.altering`).
+A unique index must be built in one step, which blocks writers, whereas a non-unique index is built incrementally. Once
+complete, it is converted instantly if the log entry that creates the unique index also drops it
+(`query.store.altering`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""ALTER TABLE, and ALTER of whatever else has a name.
+"""Plan ALTER TABLE, and ALTER of other named objects.
 
 Source: PostgreSQL 15, `tablecmds.c` (ATExecCmd and what it calls).
 """

@@ -1,4 +1,4 @@
-"""Keeping stored expressions and queries right when a function that they call is renamed, moved or dropped."""
+"""Keep stored expressions and queries valid when a function that they call is renamed, moved or dropped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ALTER COLUMN … TYPE: the column's definition, and how its values become those of the new type.
+"""Plan ALTER COLUMN … TYPE: the new column definition and the conversion of existing values.
 
 Source: PostgreSQL 15, `tablecmds.c` (ATPrepAlterColumnType, ATExecAlterColumnType).
 """

@@ -1,4 +1,4 @@
-"""Columns: their types, and where their values come from.
+"""Build column definitions: types, defaults, identity and generated values.
 
 Source: PostgreSQL 15, `tablecmds.c` (BuildDescForRelation), `heap.c` (cookDefault), `parse_utilcmd.c`.
 """

@@ -1,4 +1,4 @@
-"""PRIMARY KEY, UNIQUE, CHECK and FOREIGN KEY, and the queries that tell whether the rows that are there obey them.
+"""Add PRIMARY KEY, UNIQUE, CHECK and FOREIGN KEY constraints, with queries that validate existing rows.
 
 Source: PostgreSQL 15, `parse_utilcmd.c` (transformIndexConstraint), `tablecmds.c` (ATAddForeignKeyConstraint).
 """

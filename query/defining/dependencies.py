@@ -1,4 +1,4 @@
-"""What depends on what, and what goes with it when it is dropped.
+"""Find dependencies between catalog objects, and cascade drops to dependent objects.
 
 Source: PostgreSQL 15, section 5.14; `dependency.c` (findDependentObjects, reportDependentObjects).
 """

@@ -1,4 +1,4 @@
-"""The catalog while a statement changes it: what is looked up, made and dropped on the way to a plan."""
+"""A working copy of the catalog, in which a DDL statement looks up, creates and drops objects while planning."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ R = TypeVar("R", bound=Table | Index | View | SequenceOf | Member)
 
 
 class Draft:
-    """One statement's work. Whatever is put into it is in its catalog at once.
+    """The pending changes of one DDL statement. Each is visible immediately through the draft's `catalog`.
 
     Args:
-        catalog: As it was before.
-        context: Who asks.
+        catalog: The catalog before the statement.
+        context: The role, database and settings with which the statement runs.
     """
 
     def __init__(self, catalog: Catalog, context: Context) -> None:

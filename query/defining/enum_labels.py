@@ -1,4 +1,4 @@
-"""Enum labels in the query of a view are kept by oid, so that the view goes on meaning the same after RENAME VALUE."""
+"""Store the enum labels in a view's query by oid, so that RENAME VALUE does not change the view's meaning."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from query.types import enum_of
 
 
 class _Labels(Moments):
-    """Notes only the strings that are read as enums."""
+    """A binder that records only the string literals that are coerced to enums."""
 
     def _read(self, value: Constant, target: int, typmod: int) -> Bound:
         if enum_of(target):

@@ -1,7 +1,7 @@
-"""Expressions of definitions: defaults, checks, what generated columns and indexes are made of.
+"""Validate and store the expressions of defaults, CHECK constraints, generated columns and indexes.
 
-They are bound once, to find what is wrong with them, and kept as text that means the same for everybody: relations by
-their numbers, so that nobody's search path matters and a sequence can be renamed, and columns without their table.
+Each expression is bound once to detect errors, then stored as text that means the same in every session. Relations are
+stored by oid, so the search path does not matter and sequences can be renamed. Column names are unqualified.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the extensions that a definition needs, for DROP EXTENSION."""
+"""Find the extensions that a catalog object depends on, for DROP EXTENSION."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def of_text(catalog: Catalog, found: Relation | Member, text: str) -> Iterator[i
 
 
 class _OperatorFinder(Binder):
-    """Notes whether an operator of `pg_trgm` is chosen."""
+    """A binder that records whether an expression uses a `pg_trgm` operator."""
 
     is_used = False
 

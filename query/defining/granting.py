@@ -1,4 +1,4 @@
-"""GRANT and REVOKE, and what becomes of all that a role owns.
+"""Plan GRANT, REVOKE, REASSIGN OWNED and DROP OWNED.
 
 Source: PostgreSQL 15, `aclchk.c` (ExecuteGrantStmt), `user.c` (ReassignOwnedObjects, DropOwnedObjects).
 """

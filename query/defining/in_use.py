@@ -1,6 +1,6 @@
-"""Which tables a definition wants for itself: no cursor of its own session may still be reading them.
+"""Reject DDL on a table that an open cursor of the same session is still reading.
 
-Source: PostgreSQL 15, `CheckTableNotInUse` in `src/backend/commands/tablecmds.c`, and who calls it.
+Source: PostgreSQL 15, `CheckTableNotInUse` in `src/backend/commands/tablecmds.c`, and its callers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules that hold whichever statement changes the catalog: names of types, USAGE on types, and temporary objects."""
+"""Checks that apply to every DDL statement: type names, USAGE on types, and the use of temporary objects."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Strings that mean a date or a time are kept so that no reader's TimeZone or DateStyle changes them.
+"""Normalize date and time literals in stored expressions, so that TimeZone and DateStyle cannot change them.
 
-Likewise enum labels, which can be renamed, and calls of user-defined functions, which get their schema.
+Similarly, enum labels are stored by oid because they can be renamed, and calls of user-defined functions are
+schema-qualified.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from query.values.codecs import codec_of
 
 
 class Moments(Binder):
-    """Notes how the strings of a tree are read. They are known by identity, so whoever asks holds on to the tree."""
+    """A binder that records the normalized text of date, time and enum literals.
+
+    Literals are keyed by `id()`, so the caller must keep the syntax tree alive.
+    """
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)

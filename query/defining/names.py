@@ -1,4 +1,4 @@
-"""The names that PostgreSQL gives to what people leave nameless: `t_pkey`, `t_a_b_key`, `t_a_seq`.
+"""Generate PostgreSQL's default names for unnamed objects, such as `t_pkey`, `t_a_b_key` and `t_a_seq`.
 
 Source: PostgreSQL 15, `indexcmds.c` (makeObjectName, ChooseRelationName, ChooseIndexColumnNames).
 """

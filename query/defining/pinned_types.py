@@ -1,8 +1,8 @@
-"""An expression of a table keeps its meaning when a column gets another type: `a <> '1.5'` goes on comparing numerics.
+"""Make implicit casts explicit, so that a stored expression keeps its meaning when a column's type changes.
 
-PostgreSQL keeps expressions bound, and writes them out with the types of constants and with implicit casts before it
-binds them anew (`ATPostAlterTypeCleanup`). Here they are kept as they were written, so the casts are found by trial:
-one was implicit if the expression means the very same with it.
+For example, `a <> '1.5'` continues to compare numerics. PostgreSQL stores bound expressions, and deparses them with
+constant types and implicit casts before rebinding them (`ATPostAlterTypeCleanup`). Here they are stored as written, so
+the casts are found by trial: a cast was implicit if adding it leaves the bound expression unchanged.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The way into this package: a definition and the catalog come in, what has to change comes out."""
+"""The entry point of DDL planning, which computes the catalog changes for a statement."""
 
 from __future__ import annotations
 

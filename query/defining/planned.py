@@ -1,4 +1,4 @@
-"""What a definition is planned with, and what it comes to."""
+"""The input context and the result types of DDL planning."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ class DefaultSharding:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """Who defines something, and where.
+    """The session state with which a DDL statement is planned.
 
     Args:
-        database: Its number.
-        role: Who is asked for: CURRENT_USER.
-        new_number: Gives the numbers of new objects; a number that isn't used is lost, and nobody minds.
-        make_verifier: Turns a password into what the catalog keeps of it (SCRAM-SHA-256).
-        session_role: SESSION_USER, where it is another one.
+        database: The oid of the current database.
+        role: CURRENT_USER.
+        new_number: Allocates an oid for a new object. Unused oids leave harmless gaps.
+        make_verifier: Converts a password to the SCRAM-SHA-256 verifier that the catalog stores.
+        session_role: SESSION_USER, if it differs from `role`.
     """
 
     database: int
@@ -56,7 +56,7 @@ class Context:
 
 @dataclass(frozen=True, slots=True)
 class Fill:
-    """To be executed with the new definitions: it gives the rows of a table the values of a column."""
+    """A DDL step that backfills a column or fills a new table. It runs against the new catalog."""
 
     table: int
     statement: Update | Insert
@@ -64,9 +64,10 @@ class Fill:
 
 @dataclass(frozen=True, slots=True)
 class Convert:
-    """Columns get other types: values are computed from rows of the old definition, and written as the new one says.
+    """A DDL step that converts a table's rows to new column types.
 
-    `statement` is an UPDATE of all rows. Its values are bound, and read, in the catalog as it was before the changes.
+    `statement` is an UPDATE of all rows. Its values are bound and read with the old catalog, and written with the new
+    table definition.
     """
 
     table: int
@@ -75,9 +76,10 @@ class Convert:
 
 @dataclass(frozen=True, slots=True)
 class Verify:
-    """A query with the new definitions, which must have no row; else `refusal` is raised.
+    """A DDL step that runs a validation query and raises `refusal` if it returns a row.
 
-    Where there is a `wrong`, the refusal's detail names the key, the row's values of it, and what is wrong with them.
+    The query sees the new catalog unless `is_early` is set. If `wrong` is set, the error's detail gives the key, the
+    offending row's values and that description of the violation.
     """
 
     query: Query
@@ -89,7 +91,7 @@ class Verify:
 
 @dataclass(frozen=True, slots=True)
 class Populate:
-    """An empty materialized view gets the rows of its query."""
+    """A DDL step that fills an empty materialized view from its query."""
 
     table: int
 
@@ -99,15 +101,15 @@ Step = Populate | Fill | Convert | Verify
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """What a definition comes to; the session's catalog has the changes before the first of the steps.
+    """The plan of a DDL statement. The session applies `changes` to its catalog before it runs the steps.
 
     Args:
-        tag: For the client; that of CREATE TABLE AS is the one of its INSERT, as "SELECT 5".
-        steps: In this order.
-        emptied: Tables that lose all of their rows.
-        restarted: Sequences, and the value that comes next.
-        temporary: The changes are the session's own, and nobody else's: they are never committed.
-        on_commit: Of a temporary table: "delete rows" or "drop".
+        tag: The command tag for the client. CREATE TABLE AS reports its inserted rows, as in "SELECT 5".
+        steps: The work on rows, in execution order.
+        emptied: The tables to truncate.
+        restarted: The sequences to restart, each with its next value.
+        temporary: Whether the changes are private to the session, and so are never committed.
+        on_commit: A temporary table's ON COMMIT action: "delete rows" or "drop".
     """
 
     changes: tuple[Change, ...]

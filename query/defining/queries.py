@@ -1,7 +1,7 @@
-"""Queries as the catalog keeps them for views: each table with its schema, and `*` as the columns that it meant then.
+"""Normalize view queries for storage: qualify each table with its schema and expand `*`.
 
-So a view means the same for everybody, and has the same columns when its tables get more of them. When a table or a
-column is renamed, the views that speak of it go on with the old name, as an alias.
+A view then means the same in every session, and keeps its columns when its tables gain new ones. When a table or column
+is renamed, the views that reference it keep the old name as an alias.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Common = tuple[tree.CommonTable, ...]
 
 
 class Keeper:
-    """Makes one query fit to be kept; `needs` has the tables and views that it speaks of."""
+    """Normalizes one view query for storage, and collects the tables and views that it references in `needs`."""
 
     def __init__(self, draft: Draft, *, lenient: bool = False) -> None:
         self._draft = draft

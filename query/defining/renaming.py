@@ -1,4 +1,4 @@
-"""Another name, another schema, another owner: what ALTER can do with every kind of object.
+"""Plan ALTER … RENAME, SET SCHEMA and OWNER TO.
 
 Source: PostgreSQL 15, `tablecmds.c` (renameatt, RenameRelation, AlterTableNamespace, ATExecChangeOwner), `alter.c`.
 """

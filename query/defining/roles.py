@@ -1,4 +1,4 @@
-"""Roles: CREATE, ALTER and DROP ROLE, members, and the parameters that their sessions begin with.
+"""Plan CREATE, ALTER and DROP ROLE, changes of membership, and per-role defaults for settings.
 
 Source: PostgreSQL 15, `user.c`.
 """

@@ -1,4 +1,4 @@
-"""Finding the types and functions that a definition names."""
+"""Look up the types and functions that a DDL statement names."""
 
 from __future__ import annotations
 

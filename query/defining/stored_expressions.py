@@ -1,4 +1,4 @@
-"""What SQLite is told of an index: its expressions, where they need no function of this program."""
+"""Translate index keys and predicates to SQLite SQL, provided that they need only SQLite's built-in functions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _STRING = re.compile(r"\(*(?:'[^']*')+\)*")
 
 
 class IndexWriter(Expressions):
-    """Writes expressions over the columns of one table, as the same ones in a statement find the index."""
+    """Emits an index expression in the same form as queries do, so that SQLite can match them to the index."""
 
     def __init__(self, catalog: Catalog, table: Table) -> None:
         super().__init__(catalog)

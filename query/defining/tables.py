@@ -1,4 +1,4 @@
-"""CREATE TABLE, also LIKE another one and AS a query.
+"""Plan CREATE TABLE, including LIKE and CREATE TABLE AS.
 
 Source: PostgreSQL 15, `parse_utilcmd.c` (transformCreateStmt), `tablecmds.c` (DefineRelation), `createas.c`.
 """

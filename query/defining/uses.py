@@ -1,7 +1,7 @@
-"""Which types, functions and extensions a definition uses.
+"""Find the types, functions and extensions that a catalog object uses.
 
-Stored expressions and queries name a user-defined function together with its schema, so the text alone tells which
-functions it may call.
+Stored expressions and queries qualify each user-defined function with its schema, so their text is enough to determine
+which functions they may call.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _QUALIFIED_CALL = re.compile(r'\.[^\s.("]++\s*\(|"\s*\(')
 
 @dataclass(frozen=True, slots=True)
 class Thing:
-    """An object of the catalog, or a part of a table."""
+    """The address of a catalog object, or of a table's column, constraint or default, for dependency tracking."""
 
     oid: int
     column: int = 0

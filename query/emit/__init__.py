@@ -1,5 +1,5 @@
-"""A statement that is understood becomes one of SQLite whose answer is PostgreSQL's.
+"""Translate bound statements into SQLite SQL that returns the same results as PostgreSQL.
 
-`queries.Emitter` is the way in. What SQLite cannot say by itself is a function of Python's (`functions.Needed`); what
-neither can is refused by name.
+The entry point is `query.emit.queries.Emitter`. Operations that SQLite lacks become calls of Python functions
+(`query.emit.functions.Needed`). Anything else is rejected with an error that names the feature.
 """

@@ -1,4 +1,4 @@
-"""Aggregates, windows, and expressions that hold a query."""
+"""Emit SQLite SQL for aggregates, window functions and subquery expressions."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ TOO_MANY = Scalar(_too_many, constant=False)
 
 
 class Aggregates(Expressions):
-    """Writes what stands for several rows."""
+    """Emits aggregates, window functions and subquery expressions."""
 
     def __init__(self, *arguments: object) -> None:
         super().__init__(*arguments)  # type: ignore[arg-type]
@@ -384,7 +384,7 @@ def _items_or_null(array: Value) -> list[tuple[Value, ...]]:
 
 
 class _Joined:
-    """string_agg(DISTINCT …)."""
+    """Accumulator for `string_agg(DISTINCT …)`."""
 
     def __init__(self) -> None:
         self._text: str | None = None
@@ -397,7 +397,7 @@ class _Joined:
 
 
 class _Collected:
-    """The rows of ARRAY(SELECT …)."""
+    """Accumulator that collects the rows of ARRAY(SELECT …) into an array."""
 
     def __init__(self) -> None:
         self._items: list[Value] = []

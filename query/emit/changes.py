@@ -1,7 +1,7 @@
-"""INSERT, UPDATE and DELETE for SQLite: a SELECT that finds the rows, and what they are to be.
+"""Translate INSERT, UPDATE and DELETE into a SQLite SELECT that returns the affected rows with their new values.
 
-Each row has its number and its stamp, NULL for new ones, then its columns as they lie in the table, then what RETURNING
-wants, and whether each check holds. SQLite changes nothing.
+Each result row has the row id and version stamp (NULL for new rows), the columns in stored form, the RETURNING values,
+and the result of each check. The SELECT itself modifies nothing.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ _COLUMN_OR_TEXT = re.compile(r"\bc(\d+)\b|'(?:[^']|'')*'")
 
 @dataclass(frozen=True, slots=True)
 class WrittenConflict:
-    """How to find the row that is in the way of a new one, for each key that counts.
+    """The SQLite queries that find the conflicting row for ON CONFLICT, one per arbiter key.
 
-    The new row's columns are parameters behind the statement's own, by their numbers.
+    The proposed row's columns are passed as parameters after the statement's own, by column number.
     """
 
     lookups: tuple[tuple[str, int], ...]  # with the highest number of a parameter
@@ -50,7 +50,7 @@ class WrittenConflict:
 
 @dataclass(frozen=True, slots=True)
 class WrittenChange:
-    """The statement, and what its rows have."""
+    """The SQLite SELECT emitted for a DML statement, with the layout of its result rows."""
 
     kind: str
     table: int
@@ -70,7 +70,7 @@ class WrittenChange:
 
 @dataclass(frozen=True, slots=True)
 class Firing:
-    """The part of a change's plan that `query.triggers` needs."""
+    """The part of a DML plan that `query.triggers` needs to fire row triggers."""
 
     given: frozenset[int]  # the columns that SET names
     proposed: WrittenChange | None = None  # with BEFORE triggers: finds the rows to pass them
@@ -79,10 +79,10 @@ class Firing:
 
 
 class ChangeEmitter(Emitter):
-    """Writes changes; one for each statement.
+    """Emits SQLite SQL for INSERT, UPDATE and DELETE. Use one instance per statement.
 
     Args:
-        parameters: How many the statement has itself.
+        parameters: The number of parameters in the original statement.
     """
 
     def __init__(self, catalog: Catalog, parameters: int) -> None:

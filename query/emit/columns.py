@@ -1,7 +1,7 @@
-"""How numerics are read from tables, where they lie in forms of their own (`query.store.numerics`), and compared.
+"""Read and compare `numeric` columns in their storage encodings (`query.store.numerics`).
 
-An expression has a numeric as its text. A column has a whole number, scaled, or a key that sorts: those are compared as
-they are, so that an index serves, and become texts only where a text is wanted.
+Expressions represent a numeric as text, but a column stores a scaled integer or a sortable key. Comparisons use the
+column's encoding so that indexes apply, and values are converted to text only when needed.
 """
 
 from __future__ import annotations

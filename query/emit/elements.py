@@ -1,4 +1,4 @@
-"""Casts that go through text, and arrays: closures for what no function of the library does alone."""
+"""Build the Python closures that implement casts through text, element-wise array casts and ARRAY constructors."""
 
 from __future__ import annotations
 

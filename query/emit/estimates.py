@@ -1,4 +1,4 @@
-"""What PostgreSQL expects of tables that it has no statistics of. By that it chooses what to compute first.
+"""PostgreSQL's cost and selectivity estimates for tables without statistics, which decide evaluation order.
 
 Source: PostgreSQL 15, `cost_qual_eval` in `costsize.c`, `clauselist_selectivity` in `clausesel.c`, `selfuncs.h`.
 """
@@ -124,10 +124,10 @@ def _is_stable(value: Bound) -> bool:
 
 
 class Shares:
-    """Of rows for which conditions seem to hold.
+    """Estimates the selectivity of conditions: the fraction of rows that pass.
 
     Args:
-        equal: That for which two values are.
+        equal: Returns the selectivity of an equality between two expressions.
     """
 
     def __init__(self, equal: Callable[[Bound, Bound], float]) -> None:

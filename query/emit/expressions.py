@@ -1,4 +1,4 @@
-"""Expressions for SQLite."""
+"""Translate bound expressions to SQLite SQL."""
 
 from __future__ import annotations
 
@@ -67,10 +67,10 @@ def _repeated(text: str) -> str:
 
 
 class Expressions:
-    """Writes expressions; aggregates and queries in them are written by the classes that build on this one.
+    """Emits SQLite SQL for expressions. Subclasses emit aggregates and subqueries.
 
     Args:
-        catalog: That the statement was understood in.
+        catalog: The catalog against which the statement was bound.
     """
 
     def __init__(self, catalog: Catalog) -> None:

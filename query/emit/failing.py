@@ -1,4 +1,4 @@
-"""Which expressions can end in an error: of those it matters when they are computed, and whether at all."""
+"""Determine which expressions can raise an error, because it matters whether and when those are evaluated."""
 
 from __future__ import annotations
 

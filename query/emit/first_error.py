@@ -1,7 +1,7 @@
-"""A query whose results can fail in several places computes them in PostgreSQL's order, and so has its error.
+"""Evaluate a query's results in PostgreSQL's order, so that the same error is raised if several are possible.
 
-That is: partitions with NULL as the last; for each row all window functions, whoever needs them; then the
-columns from left to right; then the sort. A query with LIMIT, which may be over long before, is left alone.
+Window partitions are processed with NULL last. For each row, all window functions are evaluated, needed or not, and
+then the columns from left to right. Sorting comes last. Queries with LIMIT may stop early and are not rewritten.
 
 Source: PostgreSQL 15, `ExecWindowAgg` in `nodeWindowAgg.c`, `make_sort_input_target` in `planner.c`.
 """

@@ -1,4 +1,4 @@
-"""The functions that a statement for SQLite calls, and that its connection has to have."""
+"""Describe the Python functions that an emitted statement needs registered on its SQLite connection."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class Together:
-    """Functions that give rows, side by side; the arguments of all come one after the other."""
+    """Several set-returning functions whose rows are zipped. The call concatenates their argument lists."""
 
     parts: tuple[Needed, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class InnerQuery:
-    """The rows of a statement given as text, with its parameters packed: a query that speaks of the rows beside it."""
+    """A table-valued function that runs a LATERAL subquery, given its SQL text and packed parameters."""
 
     width: int
 
 
 @dataclass(frozen=True, slots=True)
 class Needed:
-    """One of them, by the name that it has in the statement."""
+    """A function to register on the SQLite connection, under the name by which the emitted SQL calls it."""
 
     name: str
     does: Scalar | Aggregate | Rows | Together | InnerQuery

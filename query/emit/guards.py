@@ -1,4 +1,6 @@
-"""Conditions that cannot fail are tested first, as PostgreSQL tests cheap ones first: `v::int > 0 AND k = 'age'`.
+"""Reorder conditions so that those that cannot raise an error are evaluated first.
+
+Queries such as `v::int > 0 AND k = 'age'` rely on this, because PostgreSQL evaluates cheap conditions first.
 
 Source: PostgreSQL 15, `order_qual_clauses` in `createplan.c`, `cost_qual_eval` in `costsize.c`.
 """

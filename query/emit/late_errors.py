@@ -1,7 +1,7 @@
-"""The argument of an aggregate over a window fails when its row is in a frame, and no sooner.
+"""Defer an error in a window aggregate's argument until the offending row enters a frame.
 
-SQLite computes it for all rows before it looks at the first frame. So an error is caught there, goes through the window
-as a value beside the argument's own, and is raised for the first row that has it in its frame.
+SQLite evaluates the argument for all rows before the first frame. The error is therefore caught, passed through the
+window as an extra value, and raised for the first row whose frame contains it.
 
 Source: PostgreSQL 15, `eval_windowaggregates` in `nodeWindowAgg.c`.
 """

@@ -1,8 +1,7 @@
-"""SELECT in two steps, for what SQLite cannot do in one: the groups are made within, all else is computed around them.
+"""Split a SELECT that SQLite cannot run directly into an inner query that groups and an outer one for the rest.
 
-GROUPING SETS are one query for each set, put together by UNION ALL. Functions that give rows, in SELECT's list, are
-called for rows that are grouped and numbered already. Volatile functions are called before rows are grouped or sorted
-by them, and else behind the sort.
+GROUPING SETS become a UNION ALL of one query per set. Set-returning functions in the SELECT list run after grouping and
+window functions. Volatile functions run before grouping or sorting if they are keys, and otherwise after the sort.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ from query.types import BOOL, INT8
 
 
 class _Lifted:
-    """What the inner query has to give, as it is found out.
+    """Collects the expressions that the inner query of a split SELECT must return, and replaces them by columns.
 
     Args:
-        body: Of the whole query.
-        source: The number of the inner one.
-        windows: Whether they belong to the inner one.
+        body: The original SELECT.
+        source: The relation number of the inner query.
+        windows: Whether the inner query evaluates the window functions.
     """
 
     def __init__(self, body: BoundSelect, source: int, *, windows: bool) -> None:

@@ -1,4 +1,4 @@
-"""Values as SQLite reads them."""
+"""Format values as SQLite literals."""
 
 from __future__ import annotations
 

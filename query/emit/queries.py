@@ -1,6 +1,6 @@
-"""Queries for SQLite.
+"""Translate bound queries to SQLite SQL.
 
-Each relation is called `r` and its number, and its columns `c1`, `c2` …: names of people cannot clash with anything.
+Relations are named `r1`, `r2`, … and columns `c1`, `c2`, …, so user-chosen names cannot cause collisions.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ LIFTED_FROM = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """A statement for SQLite, and what its connection needs to execute it."""
+    """An emitted SQLite statement, with the functions and system tables that its connection needs."""
 
     text: str
     functions: Functions
@@ -80,7 +80,7 @@ def write_query(emitter: Emitter, query: BoundQuery) -> Written:
 
 
 class Emitter(RowsBeside):
-    """Writes queries; one for each statement."""
+    """Emits SQLite SQL for a bound query. Use one instance per statement."""
 
     _outermost: BoundQuery | None = None
 

@@ -1,7 +1,7 @@
-"""What gives rows for each row of the relations beside it: functions in FROM, and LATERAL queries.
+"""Emit LATERAL subqueries and functions in FROM.
 
-SQLite knows no LATERAL, but a table that is a function may have columns of others as arguments. So the query within
-becomes a statement of its own, with a parameter for each column that it speaks of, and a function executes it.
+SQLite has no LATERAL, but a table-valued function can take columns of other tables as arguments. The subquery therefore
+becomes a separate statement, with one parameter per outer column, and such a function executes it.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ MARK = "\0"
 
 
 class RowsBeside(Aggregates):
-    """Writes functions and LATERAL queries of FROM.
+    """Emits LATERAL subqueries and functions in FROM.
 
     Args:
-        around: Who writes the statement that this one's is a part of, if the rows of that are parameters here.
+        around: The emitter of the enclosing statement, if its columns are passed to this one as parameters.
     """
 
     def __init__(self, *arguments: object, around: RowsBeside | None = None) -> None:

@@ -1,7 +1,7 @@
-"""Aggregates of columns of scaled numbers, and of what is computed from them: SQLite sums them as they lie there, and
-the answer alone becomes a text.
+"""Aggregate `numeric` columns stored as scaled integers, and arithmetic on them, natively in SQLite.
 
-A sum may need more than 64 bits, so both halves are summed. NaN is a text, which counts as 0 there, and is the maximum.
+Only the result is converted to text. A sum may exceed 64 bits, so the high and low halves are summed separately. NaN is
+stored as text, which SQLite sums as 0 and sorts above all numbers.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ SCALED = {
 
 @dataclass(frozen=True, slots=True)
 class Whole:
-    """An expression in whole numbers, scaled by 10^digits.
+    """A SQLite integer expression that represents a numeric scaled by 10^digits.
 
-    SQLite gives a float where they do not fit any more, and takes NaN, a text, for 0: such rows are summed otherwise.
+    SQLite overflows to a float and treats the text NaN as 0, so such rows are summed separately.
     """
 
     text: str

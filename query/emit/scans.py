@@ -1,4 +1,6 @@
-"""The conditions on one table are tested in PostgreSQL's order, the cheap ones first: `v::int > 0 AND k = 'age'`.
+"""Order the filters on a single table as PostgreSQL does, cheapest first.
+
+In `v::int > 0 AND k = 'age'`, the cast then runs only for rows that pass the test on `k`.
 
 Source: PostgreSQL 15, `order_qual_clauses` in `createplan.c`, `process_equivalence` in `equivclass.c`.
 """

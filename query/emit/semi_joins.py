@@ -1,6 +1,6 @@
-"""`WHERE (k, v::int) IN (SELECT …)` computes no more of a row than PostgreSQL's hash join does, and so fails no sooner.
+"""Evaluate the keys of `(k, v::int) IN (SELECT …)` as lazily as PostgreSQL's hash join, to avoid extra errors.
 
-That is nothing if the query has no row that fits the constants among the keys, and no key behind one that is NULL.
+No key is evaluated if no subquery row matches the constant keys, and evaluation stops at the first NULL key.
 
 Source: PostgreSQL 15, `ExecHashJoinImpl` in `nodeHashjoin.c`, `ExecHashGetHashValue` in `nodeHash.c`.
 """

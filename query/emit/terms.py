@@ -1,4 +1,4 @@
-"""A condition as the list of terms that PostgreSQL makes of it: all have to hold, and each is tested by itself.
+"""Split a condition into the same list of separately evaluated AND terms as PostgreSQL does.
 
 Source: PostgreSQL 15, `negate_clause` and `canonicalize_qual` in `prepqual.c`, `transformAExprIn` in `parse_expr.c`.
 """

@@ -1,4 +1,4 @@
-"""Which function, operator or cast is meant, by PostgreSQL's rules and out of its own tables.
+"""Resolve functions, operators and casts, using PostgreSQL's rules and data from its system catalogs.
 
 Source: PostgreSQL 15, chapter 10 (type conversion).
 """

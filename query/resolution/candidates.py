@@ -1,6 +1,6 @@
-"""Which of several operators or functions of one name is meant.
+"""Choose the best match among overloaded functions or operators.
 
-Source: PostgreSQL 15, sections 10.2 and 10.3, whose steps these are; `func_select_candidate` for what they leave open.
+Source: PostgreSQL 15, the steps in sections 10.2 and 10.3; `func_select_candidate` for the remaining details.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from query.types import UNKNOWN
 
 
 class Candidate(Protocol):
-    """Something with types for the arguments of this call, in its order."""
+    """A function or operator overload, with its parameter types in the order of the call's arguments."""
 
     @property
     def takes(self) -> tuple[int, ...]: ...
@@ -26,7 +26,7 @@ C = TypeVar("C", bound=Candidate)
 
 
 class Refusal(Enum):
-    """Why there is no answer."""
+    """The reason that overload resolution failed, as a SQLSTATE: no match, or an ambiguous one."""
 
     MISSING = "42883"
     AMBIGUOUS = "42725"

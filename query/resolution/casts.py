@@ -1,6 +1,6 @@
-"""Which types turn into which others, when, and by what; and the type that several values have in common.
+"""Look up casts between types, and select the common type of several values.
 
-Source: PostgreSQL 15, sections 10.4 and 10.5; `pg_cast`; `parse_coerce.c` for what follows from no line of that.
+Source: PostgreSQL 15, sections 10.4 and 10.5; `pg_cast`; `parse_coerce.c` for casts that `pg_cast` does not list.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from query.types import BPCHAR, INT2, INT4, OID, TEXT, UNKNOWN
 
 
 class Context(IntEnum):
-    """Who asks for a cast; the later ones may use what the earlier ones may, and more."""
+    """The coercion context: implicit, assignment or explicit. Each also allows the casts of the earlier ones."""
 
     IMPLICIT = 0  # an operand or an argument
     ASSIGNMENT = 1  # what is written into a column
@@ -33,7 +33,7 @@ class Method(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """How a value becomes one of another type."""
+    """The method, and the function if any, that converts a value to another type."""
 
     method: Method
     function: str = ""  # as `query.functions.library` names it

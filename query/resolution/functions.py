@@ -1,4 +1,4 @@
-"""Which function a call means, and what each of its parameters gets.
+"""Resolve a function call to an overload, and map its arguments to the function's parameters.
 
 Source: PostgreSQL 15, section 10.3 and section 4.3 (named arguments); `func_get_detail` and `FuncnameGetCandidates`.
 """
@@ -21,10 +21,10 @@ from query.types import RECORD, UNKNOWN
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """One of `pg_proc`, for one call.
+    """A `pg_proc` entry resolved for one call.
 
-    `parameters` and `arguments` go together, in the order in which the function takes them: what it gets is the
-    call's argument of that place, or the default written here; and it is cast to that type.
+    `parameters` and `arguments` are parallel, in declaration order. `parameters` holds the position of the call's
+    argument or the text of a default, and `arguments` holds the type to cast it to.
     """
 
     name: str
@@ -45,7 +45,7 @@ class Function:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A function of the right name, as it would take the arguments of this call."""
+    """A candidate overload, with the call's arguments mapped to its parameters."""
 
     takes: tuple[int, ...]  # for the arguments that are given, in the call's order
     parameters: tuple[int | str, ...]

@@ -1,4 +1,4 @@
-"""Type modifiers: the one number in which PostgreSQL keeps the (10,2) of a numeric, and the fields of an interval.
+"""Encode and decode typmods, the integers in which PostgreSQL packs modifiers such as the (10,2) of a numeric.
 
 Source: the functions of `pg_type.typmodin` and `typmodout`.
 """

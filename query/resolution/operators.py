@@ -1,4 +1,4 @@
-"""Which function an operator calls for operands of some types.
+"""Resolve an operator and its operand types to the function that implements it.
 
 Source: PostgreSQL 15, section 10.2; `pg_operator`.
 """
@@ -19,7 +19,7 @@ from query.types import CITEXT, UNKNOWN
 
 @dataclass(frozen=True, slots=True)
 class Operator:
-    """One of `pg_operator`, for one pair of operands."""
+    """A `pg_operator` entry resolved for one pair of operand types."""
 
     name: str
     left: int | None  # what the operand is cast to; None: the operator stands before its only one
@@ -33,7 +33,7 @@ class Operator:
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """A line of the table."""
+    """A row of `pg_operator`, as a candidate for overload resolution."""
 
     takes: tuple[int, ...]
     fields: list[str]

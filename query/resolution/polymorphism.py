@@ -1,7 +1,7 @@
-"""What `anyelement`, `anyarray` and their like stand for in one call.
+"""Resolve polymorphic types such as `anyelement` and `anyarray` for one call.
 
-There are two families. Arguments of the first agree exactly: an int4[] and an int8 don't go together. Those of the
-second (`anycompatible…`) are cast to a type that they have in common: with `array_append` they do.
+Arguments of the `anyelement` family must match exactly, so int4[] and int8 are incompatible. Arguments of the
+`anycompatible` family are cast to a common type, so `array_append` accepts that pair.
 
 Source: PostgreSQL 15, section 38.2.5; `check_generic_type_consistency` and `enforce_generic_type_consistency`.
 """
@@ -36,7 +36,7 @@ POLYMORPHIC = ROLES.keys() | COMPATIBLE_ROLES.keys()
 
 @dataclass(frozen=True, slots=True)
 class Binding:
-    """What a family stands for; 0: nothing has told it."""
+    """The concrete type oids that one family of polymorphic types has in a call; 0 means undetermined."""
 
     element: int = 0
     array: int = 0

@@ -1,4 +1,4 @@
-"""Refuses a function by the name that a statement uses, and not by the name of its implementation."""
+"""Report an unsupported function by the name used in the statement instead of its internal name."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from query.parse.rewriting import nodes
 
 
 class RefusedFunction(Unsupported):
-    """0A000 for a function, or for the operator that it implements.
+    """The feature-not-supported error (0A000) for a function, or for the operator that it implements.
 
     Args:
-        function: As `query.functions.library` names it.
+        function: The function's name in `query.functions.library`.
         place: Where it cannot be used, such as " in FROM"; empty if it does not exist at all.
         written: The function names and operators in the statement, if they are known.
     """

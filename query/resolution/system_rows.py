@@ -1,10 +1,10 @@
-"""PostgreSQL's system tables: which there are, their columns, and the rows that they have in every new database.
+"""The names and columns of PostgreSQL's system tables, and the rows that they have in every new database.
 
-The rows were read out of a real server (`tests/tools/postgres_system_rows.py`). Their files begin with the usual value
-of each column; a row has only what is unusual about it, for most of its thirty columns say the same as everywhere.
-Rows are made when somebody asks, and not kept; of the files the last few are.
+`tests/tools/postgres_system_rows.py` dumped the rows from a real server. Each data file starts with every column's
+usual value, and a row lists only the values that differ, because most do not. Rows are built on demand; only the last
+few files are cached.
 
-What a database has of its own (`pg_class`, `pg_attribute` …) has columns here, and no rows.
+Tables with per-database contents, such as `pg_class` and `pg_attribute`, have columns here but no rows.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def system_relations() -> Iterable[SystemRelation]:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """One of `SYSTEM_TABLES` as it is written."""
+    """The data file of one system table: its text, and each column's parser and usual value."""
 
     text: str
     readers: tuple[Callable[[str], Value], ...]

@@ -1,4 +1,4 @@
-"""Which system tables there are, and their columns."""
+"""Look up system tables by name, and list their columns."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""PostgreSQL's own types, operators, functions and casts, as text that was read out of a real server.
+"""PostgreSQL's built-in types, operators, functions and casts, as TSV files dumped from a real server.
 
-A table is one string, and a name is looked up by searching in it: that takes a hundredth of a millisecond, where an
-object for each of 3,600 lines would cost megabytes for ever. `tests/tools/postgres_tables.py` writes the files.
+Each file is held as one string and searched by name. A lookup takes about 10 µs, whereas objects for all 3,600 lines
+would permanently occupy megabytes. `tests/tools/postgres_tables.py` generates the files.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 class Table:
-    """Lines of fields, in the order of their first one."""
+    """A tab-separated table, sorted and searched by its first field."""
 
     def __init__(self, text: str) -> None:
         self._text = "\n" + text

@@ -1,4 +1,4 @@
-"""Types by number and by name: what SQL calls them, and what PostgreSQL calls them back.
+"""Look up types by oid or SQL name, and format type names as PostgreSQL does.
 
 Source: PostgreSQL 15, chapter 8; `parse_type.c` and `format_type.c` for the spellings.
 """
@@ -43,7 +43,7 @@ class TypeInfo:
 
 @dataclass(frozen=True, slots=True)
 class Types:
-    """All of them."""
+    """A collection of types, indexed by oid and by name."""
 
     by_oid: dict[int, TypeInfo]
     by_name: dict[str, TypeInfo]

@@ -1,7 +1,7 @@
-"""Types that a database has of its own: enums, and the types of installed extensions.
+"""Look up per-database types: enums and the types of installed extensions.
 
-Stored expressions and views name an enum as `"pg_type OID".name`, and a label by a mark and its oid. Renaming either
-therefore changes no other definition.
+Stored expressions and views refer to an enum as `"pg_type OID".name`, and to a label by a marker and its oid. Renaming
+either therefore changes no other catalog object.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""Which of its errors a query ends in: on small tables it is gone through once more, in PostgreSQL's order.
+"""Error-order emulation: re-evaluate a query in PostgreSQL's order to find which error, if any, it would raise.
 
-`verdict.retrace` is the way in. No row of an answer comes from here. Why: docs/design/sql.md.
+This applies only to small tables and never produces result rows. The entry point is `query.retrace.verdict.retrace`,
+and docs/design/sql.md gives the rationale.
 """

@@ -1,4 +1,4 @@
-"""The rows of a path, each computed no sooner than PostgreSQL's executor does.
+"""Execute emulated scan and join plans, evaluating each row as lazily as PostgreSQL's executor does.
 
 Source: PostgreSQL 15, `nodeNestloop.c`, `nodeHashjoin.c`, `nodeHash.c`, `nodeMergejoin.c`.
 """
@@ -20,10 +20,10 @@ NULL = b"\x01"
 
 
 class Rows:
-    """Of the paths of one problem.
+    """Produces the rows of the scan and join nodes in one SELECT's emulated plan.
 
     Args:
-        columns: All that its query speaks of.
+        columns: All columns that the query references.
     """
 
     def __init__(self, problem: Problem, values: Values, columns: Sequence[ColumnOf]) -> None:

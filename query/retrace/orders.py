@@ -1,4 +1,4 @@
-"""The orders in which PostgreSQL's sorts and hash tables give back what was put into them.
+"""Reproduce the output order of PostgreSQL's sorts and hash tables.
 
 Source: PostgreSQL 15, `sort_template.h` (Bentley and McIlroy, "Engineering a Sort Function", 1993), `simplehash.h`,
 `hashfn.c` (Jenkins's lookup3) on a little-endian machine, `hash_numeric` in `numeric.c`.

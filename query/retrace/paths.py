@@ -1,4 +1,4 @@
-"""The ways to read a relation and to join two, each with what PostgreSQL thinks that it costs.
+"""Enumerate scan and join paths, with PostgreSQL's cost estimate for each.
 
 Source: PostgreSQL 15, `costsize.c`; `btcostestimate` in `selfuncs.c`; `add_path` in `pathnode.c`.
 """
@@ -24,7 +24,7 @@ ALIKE = 1.01
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """A node of a plan."""
+    """A node of an emulated PostgreSQL plan, with its estimated row count and cost."""
 
     method: str  # scan, index, lateral, distinct; loop, hash, merge
     sources: Sources
@@ -143,11 +143,12 @@ def keys_of(sizes: Sizes, clauses: Iterable[Clause], inner: Sources) -> dict[Cla
 
 
 class Joins:
-    """Of two paths, in this order.
+    """Builds the nested-loop, hash and merge join paths for a given outer and inner path.
 
     Args:
-        rows: That the join is expected to give.
-        partners: See `Sizes.share`: of a semi join, also if it is done as an inner one, and of an anti join.
+        rows: The join's estimated row count.
+        partners: The relations searched for a match by an anti join or a semi join, even one executed as an inner join.
+            See `Sizes.share`.
     """
 
     def __init__(

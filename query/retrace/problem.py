@@ -1,4 +1,4 @@
-"""FROM and WHERE as a planner has them: relations, clauses, and those joins that are not free to move.
+"""Convert FROM and WHERE to planner input: relations, conditions, and joins that constrain the join order.
 
 Source: PostgreSQL 15, `pull_up_sublinks` and `reduce_outer_joins` in `prepjointree.c`, `initsplan.c`, `equivclass.c`.
 """
@@ -43,12 +43,12 @@ FAMILIES = {types.INT2: types.INT8, types.INT4: types.INT8, types.FLOAT4: types.
 
 
 class Unknown(Exception):
-    """What PostgreSQL would do from here on is not known, or too much work."""
+    """Raised when PostgreSQL's execution of a query cannot be emulated, or emulating it would cost too much."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clause:
-    """A condition that is tested as soon as its `sources` are joined."""
+    """A condition that is evaluated as soon as all relations in `sources` are joined."""
 
     test: Bound
     sources: Sources
@@ -58,7 +58,7 @@ class Clause:
 
 @dataclass(frozen=True, slots=True)
 class SpecialJoin:
-    """One that needs at least these relations on its left, and has one on its right."""
+    """An outer, semi or anti join, with the relations required on its left and the single relation on its right."""
 
     kind: str  # left, full, semi, anti
     left: Sources
@@ -81,10 +81,11 @@ def bare(value: Bound) -> Bound:
 
 
 class Problem:
-    """Of one SELECT.
+    """The join-planning input of one SELECT: relations, conditions, equivalence classes and special joins.
 
     Raises:
-        Unknown: It has more than a few tables and lateral queries, or an outer join with several on its open side.
+        Unknown: FROM has anything other than a few tables and LATERAL subqueries, or an outer join has several
+            relations on its nullable side.
     """
 
     def __init__(self, body: BoundSelect) -> None:

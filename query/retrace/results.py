@@ -1,4 +1,4 @@
-"""What a query makes of the rows of its FROM: groups, columns, and the sides of set operations, one after the other.
+"""Emulate the query stages after FROM in PostgreSQL's order: grouping, result columns and set operations.
 
 Source: PostgreSQL 15, `nodeAgg.c`, `cost_agg` in `costsize.c`, `generate_nonunion_paths` in `prepunion.c`.
 """
@@ -62,7 +62,7 @@ def _aggregates(values: Iterable[Bound]) -> list[Aggregated]:
 
 
 class Select:
-    """One with its plan."""
+    """A SELECT with its emulated PostgreSQL plan."""
 
     def __init__(self, query: BoundQuery, body: BoundSelect, catalog: Catalog) -> None:
         self._query, self._body = query, body

@@ -1,6 +1,6 @@
-"""The cheapest way to join all relations of a problem: that of each two first, then of each three.
+"""Find the cheapest join order by dynamic programming: first for pairs of relations, then triples, and so on.
 
-Paths are not kept for the order of their rows, and no index is known but those of keys of one column.
+Paths are not retained for their sort order, and only the indexes of single-column keys are considered.
 
 Source: Selinger et al., "Access Path Selection in a Relational Database Management System", 1979, section 5;
 PostgreSQL 15, `joinrels.c`, `analyzejoins.c`, `calc_joinrel_size_estimate` in `costsize.c`.
@@ -19,7 +19,7 @@ TURNED = {"inner": "inner", "left": "right", "full": "full"}
 
 
 class Search:
-    """For one problem."""
+    """The search for the cheapest join order of one SELECT."""
 
     def __init__(self, sizes: Sizes) -> None:
         self._sizes, self._problem = sizes, sizes.problem

@@ -1,4 +1,4 @@
-"""How many rows PostgreSQL expects of tables that were never analyzed, and how many different values.
+"""Reproduce PostgreSQL's estimates of row counts and distinct values for tables that were never analyzed.
 
 Source: PostgreSQL 15, `table_block_relation_estimate_size` in `tableam.c`, `get_typavgwidth` in `lsyscache.c`,
 `get_variable_numdistinct`, `eqjoinsel` and `estimate_num_groups` in `selfuncs.c`.
@@ -35,7 +35,7 @@ def whole(rows: float) -> int:
 
 
 class Sizes:
-    """Of the relations of one problem."""
+    """Row count, selectivity and cost estimates for the relations of one SELECT."""
 
     def __init__(self, problem: Problem, catalog: Catalog) -> None:
         self.problem, self._catalog = problem, catalog

@@ -1,4 +1,4 @@
-"""Single expressions for single rows: SQLite computes them as it always does, with parameters for the columns."""
+"""Evaluate one expression for one row in SQLite, passing the row's columns as parameters."""
 
 from __future__ import annotations
 
@@ -51,10 +51,12 @@ def query_of(body: BoundSelect) -> BoundQuery:
 
 
 class Values:
-    """For one execution of a query. All methods raise the `SqlError` of what they compute, or `Unknown`.
+    """Evaluates expressions row by row during one emulated execution of a query.
+
+    Methods raise the expression's `SqlError`, or `Unknown` if the emulation gives up.
 
     Args:
-        run: Executes a statement.
+        run: Executes a SQLite statement.
     """
 
     def __init__(self, catalog: Catalog, run: Run) -> None:

@@ -1,4 +1,4 @@
-"""When a query is retraced, and what comes of that."""
+"""Decide whether to emulate PostgreSQL's evaluation order for a query, and find out whether it would fail."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""What PostgreSQL's functions, operators, casts and aggregates do, by its own internal names, for SQLite to call.
+"""Implementations of PostgreSQL's functions, operators, casts and aggregates, for SQLite to call.
 
-`library.py` says what an implementation can be; there is one file for each family of types. Nothing here knows a
-table, a session or a statement.
+They are registered under PostgreSQL's internal names, in one module per family of types. `query.functions.library`
+defines the kinds of implementation. This package does not depend on tables, sessions or statements.
 """

@@ -1,8 +1,9 @@
-"""Aggregates: SQLite's own where it does the same, because a call of Python for each row costs as much as the rest.
+"""General-purpose aggregates and window functions.
 
-Sums of floating-point numbers are made here, one number after the other: SQLite's are more exact, and so they differ.
+SQLite's built-ins are used where they match PostgreSQL, because a Python call per row costs as much as the rest of the
+query. Floats are summed sequentially in Python, because SQLite's more accurate sum gives different results.
 
-Source: PostgreSQL 15, `numeric.c` and `float.c`; the window functions are SQLite's under the same names.
+Source: PostgreSQL 15, `numeric.c` and `float.c`. Window functions map to SQLite's functions of the same names.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def average(total: Decimal, count: int) -> str:
 
 
 class WholeSum:
-    """What `parts` cannot be used for: arguments that cost something, and window frames."""
+    """Integer `sum` in Python, for expensive arguments and window frames, where SQLite's sums cannot be used."""
 
     def __init__(self) -> None:
         self.total = self.count = 0
@@ -109,7 +110,7 @@ class NumericAverage(NumericSum):
 
 
 class _Extreme:
-    """The largest number, or the smallest; of equal ones the last, with its scale."""
+    """`max` or `min` of numerics. On a tie it returns the last value, with that value's scale."""
 
     def __init__(self, side: int) -> None:
         self.side = side
@@ -133,7 +134,7 @@ LIBRARY.add("min(numeric)", Aggregate(lambda: _Extreme(-1)))
 
 
 class FloatSum:
-    """One number after the other, as PostgreSQL adds them."""
+    """`sum` of floats, added sequentially to match PostgreSQL's rounding."""
 
     def __init__(self) -> None:
         self.total = -0.0  # which changes nothing that is added to it, not even another -0
@@ -152,7 +153,7 @@ class FloatSum:
 
 
 class SingleSum(FloatSum):
-    """Of float4, rounded to one after each number."""
+    """`sum` of float4 values, rounded to single precision after each addition."""
 
     def step(self, number: Float) -> None:
         super().step(number)
@@ -170,7 +171,7 @@ LIBRARY.add("sum(float4)", Aggregate(SingleSum))
 
 
 class _Folded:
-    """A value that takes in one after the other."""
+    """An aggregate that reduces its integer inputs with a binary function."""
 
     def __init__(self, fold: Callable[[int, int], int]) -> None:
         self.fold = fold
@@ -194,7 +195,7 @@ for _kind in ("int2", "int4", "int8"):
 
 
 class ByteString:
-    """`string_agg`: a separator comes before each value but the first."""
+    """`string_agg` of bytea values. Each value but the first is preceded by its separator."""
 
     def __init__(self) -> None:
         self.found = bytearray()
@@ -213,7 +214,7 @@ class ByteString:
 
 
 class TextString:
-    """The same of text, for what SQLite's own refuses: DISTINCT with a separator."""
+    """`string_agg` of text, for DISTINCT with a separator, which SQLite's built-in rejects."""
 
     def __init__(self) -> None:
         self.found: list[str] = []

@@ -1,6 +1,6 @@
-"""All functions of the database by name, from the libraries of their families.
+"""Look up a built-in SQL function's implementation by name.
 
-`index.tsv` says which family has a name, so that no other is imported for it; `python -m tests.tools.docs` writes it.
+`index.tsv` maps names to modules, so a lookup imports only one module. `python -m tests.tools.docs` generates it.
 """
 
 from __future__ import annotations

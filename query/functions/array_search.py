@@ -1,4 +1,4 @@
-"""Elements looked for in arrays, replaced, and turned into text and back.
+"""Array functions that search, replace and aggregate elements, and convert arrays to and from strings.
 
 Source: PostgreSQL 15, section 9.19; `array_userfuncs.c`, `varlena.c`.
 """
@@ -145,7 +145,7 @@ class _Elements:
 
 
 class _Arrays:
-    """`array_agg` of arrays: one with a dimension more."""
+    """`array_agg` of arrays, whose result has one more dimension than the inputs."""
 
     def __init__(self) -> None:
         self.shape: list[tuple[int, int]] | None = None

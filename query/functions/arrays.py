@@ -1,8 +1,8 @@
-"""Arrays compared, taken apart and put together.
+"""Array comparison, subscripting and construction.
 
-What has no name of its own in `pg_proc` is called as PostgreSQL calls it inside: `array_get_element` is `a[1]`,
-`array_get_slice` is `a[1:2]`, `construct_array` is ARRAY[…], `construct_md_array` the same of arrays. `any_eq` and
-`all_ne` are `= ANY (…)` and `<> ALL (…)`.
+Operations without a `pg_proc` entry use PostgreSQL's internal names: `array_get_element` is `a[1]`, `array_get_slice`
+is `a[1:2]`, `construct_array` is ARRAY[…], and `construct_md_array` is ARRAY[…] of arrays. `any_eq` and `all_ne` are `=
+ANY (…)` and `<> ALL (…)`.
 
 Source: PostgreSQL 15, section 9.19; `arrayfuncs.c`, `array_userfuncs.c`.
 """

@@ -1,4 +1,4 @@
-"""Functions of bytes: pieces, bits, encodings, hashes; and UUIDs.
+"""Functions on bytea (substrings, bits, encodings and hashes) and on UUIDs.
 
 Source: PostgreSQL 15, `varlena.c`, `encode.c`, `cryptohashfuncs.c` and `uuid.c`.
 """

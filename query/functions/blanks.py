@@ -1,4 +1,7 @@
-"""A char without a length, which has its blanks with it: see `query/bind/blanks.py`."""
+"""Functions on `bpchar` values without a declared length, which include their trailing spaces.
+
+See `query.bind.blanks`.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ def of_length(text: str, typmod: int, is_explicit: int) -> str:
 
 
 class _Chosen:
-    """The largest or the smallest; of equal ones the first."""
+    """`max` or `min` of `bpchar` values, ignoring trailing spaces. On a tie it returns the first value."""
 
     def __init__(self, choose: Callable[..., Value]) -> None:
         self._choose = choose
@@ -53,7 +56,7 @@ class _Chosen:
 
 
 class _Mode:
-    """The first of those that come most often."""
+    """`mode` of `bpchar` values, ignoring trailing spaces. On a tie it returns the first value."""
 
     def __init__(self) -> None:
         self._firsts: dict[bytes, Value] = {}

@@ -1,6 +1,6 @@
-"""What is different each time: `random()`, `gen_random_uuid()`.
+"""Volatile functions such as `random()` and `gen_random_uuid()`.
 
-`random()` draws from the session's own generator (`Moment.random`), which `setseed` sets.
+`random()` uses the session's generator (`Moment.random`), which `setseed` seeds.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _WITHOUT_VERSION = (1 << 128) - 1 & ~(15 << 76 | 3 << 62)
 
 
 class Chance(Random):
-    """A session's own."""
+    """A session's random number generator, which records whether `setseed` has seeded it."""
 
     is_set = False
     """Its numbers are those that `setseed` has promised."""

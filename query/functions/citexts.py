@@ -33,7 +33,7 @@ for _ending in OPERATORS:  # a statement compares keys instead, so that it can u
 
 
 class _Extreme:
-    """The greatest or least value. Of equal ones it keeps the last."""
+    """`max` or `min` of `citext` values. On a tie it returns the last value."""
 
     def __init__(self, choose: Callable[..., str]) -> None:
         self._choose = choose

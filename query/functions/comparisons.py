@@ -1,6 +1,6 @@
-"""Comparisons of the plain types: SQLite's own, because the stored forms compare as the values do.
+"""Comparison operators that SQLite evaluates natively, for types whose stored form sorts like the value.
 
-Numerics are in `numerics.py`, for theirs don't.
+That is not true of numerics, which `query.functions.numerics` compares.
 """
 
 from __future__ import annotations

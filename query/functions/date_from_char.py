@@ -1,9 +1,9 @@
-"""`to_date` and `to_timestamp`: a text read by a pattern.
+"""`to_date` and `to_timestamp`, which parse text according to a format pattern.
 
-Spaces and separators of the pattern stand for any of the text, and for none; a field takes as many digits as its name
-has letters, or all there are if no digits can follow.
+A space or separator in the pattern matches any separator in the input, or none. A field consumes as many digits as its
+name has letters, or all available digits if no numeric field follows directly.
 
-Source: PostgreSQL 15, section 9.8, and `formatting.c` for what that leaves open.
+Source: PostgreSQL 15, section 9.8, and `formatting.c` for undocumented details.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ _SPACES = " \t\n\r\f\v"
 
 
 class Reader:
-    """Goes through a text and a pattern at once. A field that was not given, or is 0, is 0."""
+    """Parses date and time input against a format pattern. Missing fields are 0."""
 
     def __init__(self, text: str, pattern: str) -> None:
         self.text = text
@@ -265,7 +265,7 @@ def _nearest(year: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """What a text says by its pattern."""
+    """The date, time of day, UTC offset and precision parsed from the input of `to_date` or `to_timestamp`."""
 
     days: int
     time_us: int

@@ -1,7 +1,7 @@
-"""`extract` and `date_part`: one field of a date, a time or an interval.
+"""`extract` and `date_part`, which return one field of a date, time or interval.
 
-`extract` gives a numeric, `date_part` the same as floating point. A timestamp that is infinite has those fields that
-only grow, and they are infinite.
+`extract` returns a numeric and `date_part` a float. An infinite timestamp has only the monotonically increasing fields,
+such as the year, and those are infinite.
 
 Source: PostgreSQL 15, section 9.9.1.
 """

@@ -1,4 +1,4 @@
-"""The patterns of `to_char`, `to_date` and `to_timestamp`, cut into what is a field and what is plain text.
+"""Tokenize the format patterns of `to_char`, `to_date` and `to_timestamp` into fields and literal text.
 
 Source: PostgreSQL 15, section 9.8, tables 9.26 and 9.27.
 """
@@ -22,7 +22,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """One of a pattern: a field by its name as it is written, or a character."""
+    """A token of a date format pattern: a field name as written, or a literal character."""
 
     kind: Kind
     text: str

@@ -1,4 +1,4 @@
-"""Dates cut to a unit, put together of their fields, told apart in years and days, and counted up in steps.
+"""Date and time functions for truncation, construction from fields, `age` and `generate_series`.
 
 Source: PostgreSQL 15, sections 9.9 and 9.25; `timestamp.c`.
 """

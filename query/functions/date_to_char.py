@@ -35,7 +35,7 @@ LIBRARY = Library()
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """What there is to be written. An interval's fields may be negative, and it has no weekday."""
+    """The date and time fields that `to_char` formats. An interval has no weekday and may have negative fields."""
 
     year: int
     month: int

@@ -1,4 +1,4 @@
-"""AT TIME ZONE: what clocks somewhere show, or when they show it.
+"""AT TIME ZONE, which converts between absolute instants and local times.
 
 Source: PostgreSQL 15, section 9.9.4.
 """

@@ -1,6 +1,6 @@
-"""Dates and times compared, turned into each other, and added to numbers of days.
+"""Comparisons and casts of dates and times, and arithmetic with numbers of days.
 
-Whatever depends on the session's time zone is told the `Moment`.
+Functions that depend on the session's time zone receive it through a `Moment` argument.
 
 Source: PostgreSQL 15, `date.c` and `timestamp.c`.
 """

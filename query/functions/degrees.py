@@ -1,7 +1,7 @@
-"""Trigonometry in degrees, which is exact where people expect it: `sind(30)` is 0.5, `tand(45)` is 1.
+"""Trigonometry in degrees, with exact results at well-known angles: `sind(30)` is 0.5 and `tand(45)` is 1.
 
-Angles are brought into the first quarter; there each function is scaled by its own value at a known angle, so that the
-errors of C's library cancel out.
+Angles are reduced to the first quadrant. Each function is then scaled by its own value at a known angle, so that the C
+library's rounding errors cancel out.
 
 Source: PostgreSQL 15, `float.c`: `sind_q1`, `cosd_q1`, `asind_q1`, `acosd_q1`.
 """

@@ -1,7 +1,6 @@
-"""Arithmetic and mathematics of floating-point numbers, and their casts.
+"""Floating-point arithmetic, mathematical functions and casts.
 
-NaN is the text "NaN" (`query.types`). What becomes infinite out of finite numbers is an error, and so is what becomes
-zero by being too small.
+NaN is stored as the text "NaN" (`query.types`). Overflow from finite inputs and underflow to zero are errors.
 
 Source: PostgreSQL 15, `float.c` and `utils/float.h`.
 """

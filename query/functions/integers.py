@@ -1,7 +1,7 @@
-"""Arithmetic of whole numbers, and casts between them.
+"""Integer arithmetic and casts.
 
-SQLite computes with 64 bits, and turns to floating point beyond: what it says is taken only where it is within the
-type's bounds, and Python has the rest, which is mostly an error.
+SQLite computes in 64 bits and overflows to floating point, so its result is used only if it is within the type's range.
+Otherwise a Python fallback runs, which usually raises an error.
 
 Source: PostgreSQL 15, `int.c` and `int8.c`.
 """

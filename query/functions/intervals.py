@@ -1,7 +1,7 @@
-"""Intervals in arithmetic: among themselves, with numbers, and with dates and times.
+"""Arithmetic on intervals, and between intervals and numbers, dates or times.
 
-Months and days are added before the time, on the calendar and the clocks of the session's zone: a day later it is the
-same time, though a day had 23 hours.
+Months and days are added first, in the session's time zone, and then the time part. Adding a day therefore keeps the
+local time even across a daylight saving change.
 
 Source: PostgreSQL 15, `timestamp.c`.
 """

@@ -1,7 +1,7 @@
-"""What is in a JSON document: members, elements, keys, paths, types.
+"""Functions that inspect JSON values: members, elements, keys, paths and types.
 
-Of json the text itself is given out as it stands, spaces and all; of jsonb its one form. Where the two differ in what
-they refuse, or how they say it, that is PostgreSQL's.
+Results from json preserve the original text, including whitespace; results from jsonb are normalized. Differences
+between the errors of the two types match PostgreSQL.
 
 Source: PostgreSQL 15, section 9.16.
 """

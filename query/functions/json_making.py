@@ -1,6 +1,6 @@
-"""Values of all types as JSON, and documents made of them.
+"""Convert SQL values to JSON, and build JSON arrays and objects.
 
-Source: PostgreSQL 15, section 9.16, and `json.c` for the spaces between.
+Source: PostgreSQL 15, section 9.16, and `json.c` for whitespace.
 """
 
 from __future__ import annotations
@@ -218,7 +218,7 @@ LIBRARY.add("jsonb_object_two_arg", Scalar(lambda keys, values: write(ordered(di
 
 
 class _Collected:
-    """An aggregate that makes one text of the texts of all rows."""
+    """A JSON aggregate that converts each row and then combines the results into one array or object."""
 
     def __init__(self, one: Callable[..., object], together: Callable[[list[object]], str]) -> None:
         self.one = one

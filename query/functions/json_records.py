@@ -1,4 +1,4 @@
-"""JSON documents as rows, whose columns the statement has named: `json_to_recordset('[…]') AS t (a int, b text)`.
+"""Expand JSON into rows by a column definition list, as in `json_to_recordset('[…]') AS t (a int, b text)`.
 
 Source: PostgreSQL 15, section 9.16.
 """

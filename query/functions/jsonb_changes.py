@@ -1,4 +1,4 @@
-"""jsonb values compared, cast, joined, and changed at a path.
+"""Comparison, casts, concatenation and path updates of jsonb values.
 
 Source: PostgreSQL 15, section 9.16, and `jsonfuncs.c` for what happens beyond the ends of arrays.
 """
@@ -246,11 +246,11 @@ LIBRARY.add("jsonb_strip_nulls", Scalar(lambda document: write(_stripped(parsed(
 
 
 class _Number(str):
-    """One as it is written; json keeps it so."""
+    """A JSON number as its original text, which the json type preserves."""
 
 
 class _Object(list[tuple[str, Any]]):
-    """Members in their order, doubles too."""
+    """A JSON object as a list of members, preserving order and duplicate keys."""
 
 
 _AS_WRITTEN = json.JSONDecoder(parse_int=_Number, parse_float=_Number, object_pairs_hook=_Object)

@@ -1,10 +1,10 @@
-"""Documents searched by the SQL/JSON path language.
+"""Evaluate SQL/JSON path expressions.
 
-A lax path makes the best of what it finds: an array where a member is asked for stands for its elements, a single value
-for an array of it, and what is missing is nothing. A strict one raises. In a filter all errors mean "unknown".
+Lax mode unwraps an array when a member is requested, treats a single value as a one-element array, and ignores missing
+items. Strict mode raises errors instead. Inside a filter, any error evaluates to unknown.
 
-Not here, and refused by name: `.datetime()`, and `.keyvalue()` of objects within others, whose ids are places in
-PostgreSQL's binary form.
+Two methods are rejected as unsupported: `.datetime()`, and `.keyvalue()` on nested objects, whose ids are offsets in
+PostgreSQL's binary format.
 
 Source: PostgreSQL 15, section 9.16.2; `jsonpath_exec.c`.
 """
@@ -30,7 +30,7 @@ LIBRARY = Library()
 
 
 class Missing(SqlError):
-    """What a path did not find, or could not do with what it found; `silent` and filters pass over it."""
+    """A JSON path error, such as a missing key or a wrong type, that `silent` mode and filters suppress."""
 
 
 def _number(value: Json) -> bool:
@@ -38,7 +38,7 @@ def _number(value: Json) -> bool:
 
 
 class Search:
-    """One path over one document."""
+    """Evaluates one JSON path against one JSON value."""
 
     def __init__(self, document: Json, variables: Json, *, strict: bool) -> None:
         self.document = document

@@ -1,4 +1,4 @@
-"""`pg_get_keywords`: clients ask which names they have to quote.
+"""`pg_get_keywords`, from which clients learn which identifiers need quoting.
 
 Source: PostgreSQL 15, appendix C.
 """

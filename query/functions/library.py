@@ -1,8 +1,8 @@
-"""The library: each of PostgreSQL's internal functions that this database has, and how SQLite comes to it.
+"""The registry of built-in SQL functions, and the ways to implement one for SQLite.
 
-A name is `pg_proc.prosrc` for functions written in C: `int4pl` is what `+` between two int4 calls. Aggregates, and
-functions written in SQL, have their signature instead: `sum(int4)`, `lpad(text,int4)`. What is not here is refused by
-name. Arguments and results are in stored form (`query.types`).
+A function that PostgreSQL implements in C is registered under its `pg_proc.prosrc`, such as `int4pl` for int4 `+`.
+Aggregates and SQL-language functions use their signature: `sum(int4)`, `lpad(text,int4)`. Unregistered functions are
+rejected as unsupported. Arguments and results are in stored form (`query.types`).
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class Inline:
-    """Text for SQLite, with {0}, {1} … for the arguments; a quarter of a microsecond less for each row.
+    """A function implemented as a SQLite expression template, with {0}, {1}, … for the arguments.
 
-    Arguments are put in as they are, each in parentheses if it needs them; the text itself needs none around it.
-    It must be NULL where PostgreSQL's function is, and never say something wrong where that raises an error.
+    Inlining saves about 0.25 µs per row. Arguments are parenthesized as needed, and the template must not need
+    parentheses around itself. It must yield NULL where PostgreSQL does, and never a wrong value where PostgreSQL raises
+    an error.
 
-    A text that names an argument several times is for plain arguments alone: columns, parameters, constants, which cost
-    nothing to read again. For all others there is `otherwise`, the same as a function; where the text itself says
-    {otherwise}, a call of it with the same arguments is meant (for what SQLite cannot do: an overflow, NaN).
+    A template that repeats an argument is used only for columns, parameters and constants, which are free to reread.
+    Other arguments use `otherwise`, the equivalent Python function. `{otherwise}` in the template calls that function
+    with the same arguments, for cases that SQLite cannot handle, such as overflow and NaN.
     """
 
     text: str
@@ -39,7 +40,7 @@ class Inline:
 
 @dataclass(frozen=True, slots=True)
 class Scalar:
-    """A function in Python."""
+    """A scalar SQL function implemented in Python."""
 
     call: Callable[..., Value]
     strict: bool = True  # it is not called with a NULL, and the answer is NULL
@@ -49,7 +50,7 @@ class Scalar:
 
 
 class Accumulator(Protocol):
-    """One group's aggregate; also used for window frames that only grow."""
+    """The running state of an aggregate for one group, or for a window frame that only grows."""
 
     @property
     def step(self) -> Callable[..., None]:
@@ -61,7 +62,7 @@ class Accumulator(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """An aggregate in Python, or `text` for SQLite if its own does the same: `max({0})`."""
+    """An aggregate implemented in Python or, if SQLite has an equivalent, by a template such as `max({0})`."""
 
     make: Callable[..., Accumulator] | None = None
     text: str = ""
@@ -74,7 +75,7 @@ class Aggregate:
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """A function that returns a set; each row is a tuple, of one value for a plain type."""
+    """A set-returning function. Each row is a tuple, with one value if the result type is scalar."""
 
     call: Callable[..., Iterable[tuple[Value, ...]]]
     columns: tuple[str, ...]
@@ -107,7 +108,7 @@ def _compared(holds: Callable[[int, int], bool], order: Callable[[Any, Any], int
 
 
 class Library:
-    """Filled at import, constant then. One for each family; `query.functions.all` has them together."""
+    """One module's registry of SQL functions, filled at import. `query.functions.all` searches all registries."""
 
     def __init__(self) -> None:
         self.known: dict[str, Implementation] = {}

@@ -1,4 +1,4 @@
-"""Rarer functions of text: escapes, qualified names; and the binary forms of values.
+"""Less common text functions (`unistr`, `parse_ident`), and the binary output functions of types.
 
 Source: PostgreSQL 15, `varlena.c` (`unistr`), `misc.c` (`parse_ident`) and the `…send` functions of each type.
 """

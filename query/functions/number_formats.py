@@ -1,6 +1,7 @@
-"""`to_char` of numbers, and `to_number`.
+"""`to_char` for numbers.
 
-A number is rounded to the digits of its picture first, and then written part by part; `#` says that it has too many.
+The number is rounded to the format's precision and then written element by element. A number with too many digits is
+shown as `#` characters.
 
 Source: PostgreSQL 15, `formatting.c`; the signs are those of the C locale.
 """
@@ -56,7 +57,7 @@ def _until_end(pieces: Iterable[str]) -> str:
 
 
 class Writer:
-    """Writes one number. `digits` are those to be shown, with their point; blanks come before them."""
+    """Formats one number for `to_char`. `digits` includes the decimal point, and is left-padded with spaces."""
 
     def __init__(self, shown: Picture, digits: str, sign: str, before: int, behind: int) -> None:
         self.shown = shown

@@ -1,6 +1,6 @@
-"""Pictures of numbers, as `to_char` and `to_number` take them: `FM999,990.00`.
+"""Parse the numeric format patterns ("pictures") of `to_char` and `to_number`, such as `FM999,990.00`.
 
-A picture is read once: into its parts, and what they say together (how many digits, where the sign is).
+Each pattern is parsed once into its elements, digit counts and sign position.
 
 Source: PostgreSQL 15, section 9.8 (data type formatting functions) and `formatting.c`.
 """
@@ -73,7 +73,7 @@ def _split(text: str) -> list[tuple[str, str]]:
 
 
 class _Reader:
-    """Counts digits, and refuses what cannot stand together."""
+    """Counts the digits in a numeric format pattern, and rejects incompatible elements."""
 
     def __init__(self) -> None:
         self.seen: set[str] = set()

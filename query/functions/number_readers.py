@@ -1,6 +1,6 @@
-"""`to_number`: a number out of a text that looks as a picture says.
+"""`to_number`, which parses text according to a numeric format pattern.
 
-It is lenient, and in PostgreSQL's way: a text goes on being read where a part of the picture is not found.
+As in PostgreSQL, parsing continues when the input lacks an element of the pattern.
 
 Source: PostgreSQL 15, `formatting.c`.
 """
@@ -22,7 +22,7 @@ OF_NUMBERS = frozenset("0123456789.,+-")
 
 
 class Reader:
-    """Goes through a text as its picture goes on."""
+    """Parses the input of `to_number`, one element of the format pattern at a time."""
 
     def __init__(self, text: str, shown: Picture) -> None:
         self.text = text

@@ -1,7 +1,7 @@
-"""Arithmetic, comparison and rounding of exact numbers, and their casts.
+"""Arithmetic, comparison, rounding and casts of `numeric` values.
 
-Each function takes the stored text, computes with `Decimal`s that lose nothing, and gives a text again. What needs care
-is the scale of a result, how many digits stand behind its point: PostgreSQL has a rule for each operation.
+Each function takes the stored text, computes exactly with `Decimal`, and returns text. The scale of the result follows
+PostgreSQL's rule for that operation.
 
 Source: PostgreSQL 15, `numeric.c`.
 """

@@ -1,6 +1,6 @@
-"""LIKE and ILIKE, and SIMILAR TO, whose patterns become regular expressions.
+"""LIKE, ILIKE and SIMILAR TO, whose patterns are translated to regular expressions.
 
-SQLite's own LIKE is the same but for a pattern that ends with a backslash, which is an error.
+SQLite's LIKE matches PostgreSQL's, except that a pattern ending in a backslash must raise an error.
 
 Source: PostgreSQL 15, `like_match.c`, and `similar_escape_internal` in `regexp.c`.
 """

@@ -1,6 +1,6 @@
-"""Aggregates of values in an order: percentiles, and the value that comes most often.
+"""The ordered-set aggregates `percentile_disc`, `percentile_cont` and `mode`.
 
-The caller sorts the values (WITHIN GROUP), and gives the direct argument with each.
+The caller sorts the values (WITHIN GROUP) and passes the direct argument with each one.
 
 Source: PostgreSQL 15, section 9.21.3; `orderedsetaggs.c`.
 """
@@ -24,7 +24,7 @@ LIBRARY = Library()
 
 
 class _Ordered:
-    """Gathers values, and knows the fractions that are asked for: one, or an array of them."""
+    """Base of the percentile aggregates: collects the values and the requested fraction or array of fractions."""
 
     def __init__(self, *, is_array: bool = False) -> None:
         self.is_array = is_array
@@ -56,14 +56,14 @@ class _Ordered:
 
 
 class DiscretePercentile(_Ordered):
-    """The first value that so large a part of all do not exceed."""
+    """`percentile_disc`: the first value whose position in the sorted input reaches the requested fraction."""
 
     def at(self, fraction: float) -> Value:
         return self.values[max(math.ceil(fraction * len(self.values)) - 1, 0)]
 
 
 class ContinuousPercentile(_Ordered):
-    """A number between two values, if the fraction lies there."""
+    """`percentile_cont` of floats, which interpolates between adjacent values."""
 
     def at(self, fraction: float) -> Value:
         place = fraction * (len(self.values) - 1)
@@ -79,7 +79,7 @@ class ContinuousPercentile(_Ordered):
 
 
 class IntervalPercentile(_Ordered):
-    """What lies between two intervals, if the fraction does."""
+    """`percentile_cont` of intervals, which interpolates between adjacent values."""
 
     def at(self, fraction: float) -> Value:
         place = fraction * (len(self.values) - 1)
@@ -93,7 +93,7 @@ class IntervalPercentile(_Ordered):
 
 
 class Mode:
-    """The value that comes most often; of several the first."""
+    """`mode`: the most frequent value. On a tie it returns the first."""
 
     def __init__(self) -> None:
         self.counts: dict[Value, int] = {}

@@ -1,8 +1,8 @@
-"""Roots, powers and logarithms of exact numbers.
+"""Roots, powers and logarithms of `numeric` values.
 
-They are computed with more digits than are shown, so that the last one is right. How many are shown is PostgreSQL's
-rule: at least 16 that tell something, for which it estimates where the result's first digit will be. The estimates are
-made here in the same way, because a digit more would be another answer.
+Guard digits make the last returned digit correct. PostgreSQL chooses a scale that gives at least 16 significant digits,
+from an estimate of the result's magnitude. The same estimates are used here, because a different scale would change the
+output.
 
 Source: PostgreSQL 15, `numeric.c`: `numeric_sqrt`, `numeric_exp`, `estimate_ln_dweight`, `log_var`, `power_var`.
 """

@@ -1,4 +1,4 @@
-"""Quoting, and putting values of any type together as text: `concat`, `format`, `||`.
+"""Quoting functions, and `concat`, `format` and `||` for values of any type.
 
 Source: PostgreSQL 15, `quote.c`, `ruleutils.c` (`quote_identifier`) and `varlena.c` (`text_format`).
 """
@@ -86,7 +86,7 @@ _SPECIFIER = re.compile(r"%(?:(\d+)\$)?(-*)(?:(\d+)|\*(?:(\d+)\$)?()|)([\s\S])?"
 
 
 class _Formatted:
-    """The arguments of one call, taken one after the other or by their numbers."""
+    """The arguments of one `format()` call, consumed in order or by explicit position."""
 
     def __init__(self, moment: Moment, kinds: Sequence[int], values: Sequence[Value]) -> None:
         self.moment = moment

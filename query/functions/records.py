@@ -1,7 +1,6 @@
-"""Records made of values, and compared field by field.
+"""Construct records, and compare them field by field.
 
-`construct_record` is what ROW(…), and the name of a table in an expression, become: it is given the name and the value
-of each field, one after the other.
+`construct_record` implements ROW(…) and whole-row references. Its arguments alternate between field names and values.
 
 Source: PostgreSQL 15, section 9.24.6; `rowtypes.c`.
 """

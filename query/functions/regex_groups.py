@@ -1,8 +1,8 @@
-"""Shares a match that RE2 has found among the groups of its expression, by PostgreSQL's rules.
+"""Assign capture groups within a match that RE2 has found, by PostgreSQL's rules.
 
-From the outside in and from left to right, each part takes the most, or the least, that lets the others match the
-rest. Nothing is tried and taken back: a set of places in the match is the bits of a number, and a part leads from all
-of them at once to those where it can end, or backwards to those where it can begin.
+From the outside in and from left to right, each subexpression takes the longest or shortest text that lets the rest
+match. There is no backtracking: a set of positions is a bit mask, and each subexpression maps all its possible start
+positions to end positions in one step, or the reverse.
 
 Source: PostgreSQL 15, section 9.7.3.5 (matching rules), and `regexec.c` for what repetitions do.
 """
@@ -64,7 +64,7 @@ def _preferred(part: Part, places: int) -> int:
 
 
 class Dissection:
-    """Of one match. Places are counted in characters from its beginning."""
+    """Computes the capture groups of one regex match. Positions are character offsets from the match's start."""
 
     def __init__(self, text: bytes, span: Span, *, ignores_case: bool) -> None:
         self.text = text

@@ -1,6 +1,6 @@
-"""The parts of a regular expression, and whether each would rather take much of a text or little.
+"""The syntax tree of a regular expression, with the greediness of each node.
 
-Source: PostgreSQL 15, section 9.7.3.5 (matching rules), and `regcomp.c` for which neighbours choose as one.
+Source: PostgreSQL 15, section 9.7.3.5 (matching rules), and `regcomp.c` for which adjacent nodes match as a unit.
 """
 
 from __future__ import annotations

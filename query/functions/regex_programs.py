@@ -1,7 +1,7 @@
-"""What RE2 makes of a regular expression, and what that may cost.
+"""Compile and run regular expressions with RE2, within cost limits.
 
-Nothing ends RE2 while it compiles or searches. So the work is reckoned before: much of it is not begun on the loop,
-and too much is refused.
+RE2 cannot be interrupted while it compiles or searches, so the cost is estimated first. Expensive work is kept off the
+event loop, and excessive work is rejected.
 """
 
 from __future__ import annotations
@@ -46,10 +46,11 @@ class Manner(NamedTuple):
 
 
 class Program:
-    """Of one expression: one for texts of ASCII, and one for all others as soon as such a text comes.
+    """The RE2 programs of one regular expression: one for ASCII input, and one compiled lazily for other input.
 
     Raises:
-        SqlError: 0A000, the expression or a search is too large; 2201B, it is wrong, or beyond `STATES_MAX`.
+        SqlError: 0A000 if the expression or a search is too large; 2201B if the expression is invalid or exceeds
+            `STATES_MAX`.
     """
 
     def __init__(self, translated: Translated, *, captures: bool, is_longest: bool) -> None:

@@ -1,8 +1,8 @@
-"""PostgreSQL's regular expressions in the language of RE2, whose time is in proportion to the text, whatever they are.
+"""Translate PostgreSQL regular expressions to the syntax of RE2, which always matches in linear time.
 
-PostgreSQL has a few things that RE2 has not: back references, and looking ahead or back. They are refused by name. And
-it decides as a whole whether a match is the longest there is or the shortest (the first quantifier says so), where
-others go from quantifier to quantifier; so it does for each group. `Translated.whole` has what that takes.
+Back references, lookahead and lookbehind are rejected, because RE2 lacks them. In PostgreSQL, the first quantifier
+makes the whole match, and likewise each group, greedy or non-greedy, whereas other engines decide per quantifier.
+`Translated.whole` holds the syntax tree needed to reproduce that.
 
 Source: PostgreSQL 15, section 9.7.3 (POSIX regular expressions), and RE2's syntax page.
 """
@@ -31,7 +31,7 @@ class Translated:
 
 @dataclass(frozen=True, slots=True)
 class Flags:
-    """What letters say: of a function's last argument, or at the beginning of an expression."""
+    """Regular expression options, from a function's flags argument or embedded at the start of the pattern."""
 
     ignores_case: bool = False
     is_literal: bool = False
@@ -107,7 +107,7 @@ def _check_word_edges(written: list[str], parts: list[Part]) -> None:
 
 
 class Reader:
-    """Goes once through an expression, and writes RE2's as it goes."""
+    """Translates a PostgreSQL regular expression to RE2 syntax in one pass."""
 
     def __init__(self, text: str, flags: Flags) -> None:
         self.text = text

@@ -1,6 +1,6 @@
-"""The operator ~ and the functions regexp_…: an expression of PostgreSQL, carried out by RE2.
+"""The `~` operators and `regexp_*` functions, implemented with RE2.
 
-Texts are matched as UTF-8, and places are counted in bytes inside; the answers are text again.
+Matching works on UTF-8 bytes with byte offsets, and results are decoded back to text.
 
 Source: PostgreSQL 15, `regexp.c` and `varlena.c` (`replace_text_regexp`).
 """
@@ -29,7 +29,7 @@ EXPRESSIONS_MAX = 128
 
 
 class Expression:
-    """One that is ready to be searched with."""
+    """A compiled regular expression."""
 
     def __init__(self, translated: Translated, *, has_groups: bool, has_end: bool = True) -> None:
         whole = translated.whole

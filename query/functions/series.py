@@ -1,4 +1,4 @@
-"""Rows of numbers one after the other: `generate_series`.
+"""`generate_series` for integers and numerics.
 
 Source: PostgreSQL 15, `int.c`, `int8.c` and `numeric.c`.
 """

@@ -1,6 +1,6 @@
-"""`concat(VARIADIC array)` and its like: the elements of an array where a function takes any number of arguments.
+"""Variants of variadic functions that take their arguments as an array, as in `concat(VARIADIC array)`.
 
-Each of these functions is there again, its name followed by `VARIADIC`; the last argument is the array then.
+Each is registered under the function's name plus the `VARIADIC` suffix, and takes the array as its last argument.
 """
 
 from __future__ import annotations

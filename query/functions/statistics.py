@@ -29,7 +29,7 @@ SPREADS = {
 
 
 class ExactSpread:
-    """Variance or standard deviation of whole or exact numbers: by sums that lose nothing."""
+    """Variance or standard deviation of integers or numerics, computed from exact sums."""
 
     def __init__(self, is_root: bool, is_sample: bool) -> None:
         self.is_root = is_root
@@ -57,7 +57,7 @@ class ExactSpread:
 
 
 class FloatSpread:
-    """The same of floating-point numbers, in one pass."""
+    """Variance or standard deviation of floats, computed in one pass."""
 
     def __init__(self, is_root: bool, is_sample: bool) -> None:
         self.is_root = is_root
@@ -92,7 +92,7 @@ MODERATE = 1e150
 
 
 class FloatAverage(FloatSpread):
-    """PostgreSQL computes the variance as well, and fails where that becomes too large."""
+    """`avg` of floats. Like PostgreSQL's, it fails if the variance overflows."""
 
     def __init__(self) -> None:
         super().__init__(is_root=False, is_sample=False)
@@ -125,7 +125,7 @@ for _name, _how in SPREADS.items():
 
 
 class Pairs:
-    """Sums over pairs of numbers: x is what y depends on, and comes second."""
+    """Running sums for regression aggregates. The independent variable x is the second argument."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -1,7 +1,7 @@
-"""Functions of text: its length, its pieces, other letters, other orders.
+"""String functions, such as length, substrings, case conversion and reversal.
 
-A character is one of Unicode's, as in SQLite and Python. Upper and lower case go character by character, so that a text
-keeps its length: `upper('ß')` is `ß`.
+A character is a Unicode code point, as in SQLite and Python. Case conversion maps single characters and so preserves
+the length: `upper('ß')` is `ß`.
 
 Source: PostgreSQL 15, `varlena.c`, `oracle_compat.c` and `formatting.c`, in the locale C.UTF-8.
 """

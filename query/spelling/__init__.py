@@ -1,7 +1,7 @@
-"""Definitions as PostgreSQL spells them: with each column's relation, each constant's type, and implied casts.
+"""Deparse views and stored expressions as PostgreSQL does, with qualified columns, typed constants and casts.
 
-The catalog keeps them as they were written (`query.parse.written`). Here that text is bound once more, and written
-by what it means. What has no spelling here raises 0A000, and `query.system.written` shows the catalog's text instead.
+The catalog stores them as written (`query.parse.written`), so this package binds the text again and prints the result.
+A construct that cannot be deparsed raises 0A000, and `query.system.written` then shows the stored text instead.
 
 Source: PostgreSQL 15, `ruleutils.c`.
 """

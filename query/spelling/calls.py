@@ -1,4 +1,4 @@
-"""Calls of functions and aggregates, their windows, and what SQL has words for.
+"""Deparse function and aggregate calls, window specifications, and functions with special SQL syntax.
 
 Source: PostgreSQL 15, `ruleutils.c` (get_func_expr, get_func_sql_syntax, get_agg_expr, get_rule_windowspec).
 """
@@ -36,7 +36,7 @@ IN_WORDS = {
 
 
 class Calls(Expressions):
-    """Spells calls."""
+    """Deparses function calls."""
 
     def call(self, found: tree.Call) -> Term:
         name = found.name[-1]

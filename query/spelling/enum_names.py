@@ -1,4 +1,4 @@
-"""Names in place of the oids by which stored expressions refer to enums and their labels."""
+"""Replace the oids of enums and their labels in stored expressions by names, for display."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Expressions, as what PostgreSQL makes of them: BETWEEN is two comparisons, and IN is ANY of an array.
+"""Deparse expressions in PostgreSQL's normalized form: BETWEEN as two comparisons, and IN as ANY of an array.
 
 Source: PostgreSQL 15, `parse_expr.c`; `ruleutils.c` (get_rule_expr, get_sublink_expr).
 """
@@ -25,7 +25,7 @@ from query.types import BOOL, INT4, JSONB, RECORD, TEXT, UNKNOWN
 
 
 class Expressions(Terms):
-    """Spells expressions; names, calls and queries in them are spelled by the classes that build on this one."""
+    """Deparses expressions. Subclasses handle column names, function calls and subqueries."""
 
     def column(self, found: tree.Name) -> Term:
         raise NotImplementedError

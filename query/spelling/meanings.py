@@ -1,4 +1,4 @@
-"""A binder that remembers what each part of a tree has meant."""
+"""A binder that records the bound form of each syntax node, for deparsing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from query.parse import tree
 
 
 class Meanings(Binder):
-    """Parts are known by identity, so whoever asks holds on to the tree."""
+    """A binder that records each syntax node's bound form by `id()`. The caller must keep the tree alive."""
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)

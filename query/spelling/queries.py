@@ -1,4 +1,4 @@
-"""Queries: their clauses, each in a line of its own.
+"""Deparse queries, with each clause on its own line.
 
 Source: PostgreSQL 15, `ruleutils.c` (get_select_query_def, get_setop_query, get_target_list).
 """
@@ -23,7 +23,7 @@ from query.types import INT8
 
 
 class Speller(Sources):
-    """Spells one view, or one expression of a table."""
+    """Deparses one view or one stored expression of a table."""
 
     def query(self, found: tree.Query, *, is_named: bool, names: Sequence[str] = (), types: Sequence[int] = ()) -> str:
         """The query, without brackets.

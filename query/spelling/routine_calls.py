@@ -1,4 +1,4 @@
-"""Resolves the calls of user-defined functions that are spelled."""
+"""Resolve calls of user-defined functions for deparsing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""FROM, and the names of relations and columns: no relation is called as one of a query around it.
+"""Deparse FROM clauses and column references, choosing relation names that differ from those of outer queries.
 
 Source: PostgreSQL 15, `ruleutils.c` (set_rtable_names, set_relation_column_names, get_from_clause_item).
 """
@@ -25,7 +25,7 @@ Single = tree.TableSource | tree.QuerySource | tree.CallSource
 
 
 class Sources(Calls):
-    """Spells FROM; `shown` says how a relation has to be written for the search path to find it."""
+    """Deparses FROM clauses. `shown` returns a relation's name, qualified if the search path requires it."""
 
     def __init__(self, meanings: Meanings, shown: Callable[[Sequence[str]], str], *, is_pretty: bool) -> None:
         super().__init__(meanings, is_pretty=is_pretty)

@@ -1,4 +1,4 @@
-"""Constants, casts and operators; where they need brackets, and where lines begin.
+"""Deparse constants, casts and operators, and place parentheses and line breaks.
 
 Source: PostgreSQL 15, `ruleutils.c` (get_const_expr, get_coercion_expr, isSimpleNode, appendContextKeyword).
 """
@@ -36,7 +36,7 @@ STRENGTHS = {"+": 1, "-": 1, "*": 2, "/": 2, "%": 2}
 
 
 class Kind(Enum):
-    """What decides about the brackets around a term."""
+    """The syntactic category of a deparsed expression, which decides whether it needs parentheses."""
 
     COLUMN = auto()
     CONSTANT = auto()
@@ -52,7 +52,7 @@ SIMPLE = (Kind.COLUMN, Kind.CONSTANT, Kind.CALL, Kind.CLOSED)
 
 @dataclass(frozen=True, slots=True)
 class Term:
-    """An expression that is written."""
+    """A deparsed expression: its text, type and syntactic category."""
 
     text: str
     type: int
@@ -73,7 +73,7 @@ def in_lines(text: str) -> str:
 
 
 class Terms:
-    """Makes terms of terms. The pretty form has brackets where they may matter, the other one everywhere."""
+    """Combines deparsed expressions. Pretty mode adds parentheses only where they may matter, plain mode always."""
 
     def __init__(self, meanings: Meanings, *, is_pretty: bool) -> None:
         self.meanings = meanings

@@ -1,1 +1,1 @@
-"""Values as clients write and read them, text and binary, and the stored forms between (`query.types`)."""
+"""Convert values between PostgreSQL's text and binary formats and the forms stored in SQLite (`query.types`)."""

@@ -1,7 +1,7 @@
-"""Addresses of networks and of hosts, inet and cidr, as clients write and read them.
+"""Text and binary formats of inet and cidr.
 
-Stored as bytes that order as the values do: the family (4 or 6), the address with all bits behind the mask 0, the
-mask's length, the whole address.
+Values are stored as bytes that sort in PostgreSQL's order: the family (4 or 6), the address with its host bits zeroed,
+the prefix length, and the full address.
 
 Source: PostgreSQL 15, `network.c` (`network_cmp_internal`, `network_recv`), `inet_net_pton.c`, `inet_net_ntop.c`.
 """
@@ -27,10 +27,10 @@ _FOUR = re.compile(r"\d{1,3}(\.\d{1,3}){0,3}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """One value.
+    """An inet or cidr value.
 
     Args:
-        masked: How many of its first bits are the network's.
+        masked: The length of the network prefix, in bits.
     """
 
     family: int

@@ -1,4 +1,4 @@
-"""The stored form of arrays: dimensions, and the elements in one row."""
+"""The stored form of arrays: the dimensions and a flat list of elements."""
 
 from __future__ import annotations
 

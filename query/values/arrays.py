@@ -1,4 +1,4 @@
-"""Arrays as clients write and read them: {1,2,NULL}, with any number of dimensions, whose bounds may be told.
+"""Text and binary formats of arrays, such as {1,2,NULL}, including multiple dimensions and explicit bounds.
 
 Source: PostgreSQL 15, section 8.15.6, and `arrayfuncs.c` for the binary form.
 """
@@ -27,7 +27,7 @@ _NEEDS_QUOTES = re.compile(r'["\\{}, \t\n\r\f\v]')
 
 
 class _Reader:
-    """Reads the braces; what stands between them is left to the element's own codec."""
+    """Parses the structure of an array literal. The element type's codec parses the elements."""
 
     def __init__(self, text: str) -> None:
         self.text = text

@@ -1,6 +1,6 @@
-"""Days and years: the proleptic Gregorian calendar over the whole range of PostgreSQL's dates, 4714 BC to 5874897.
+"""Proleptic Gregorian calendar arithmetic over PostgreSQL's whole date range, 4714 BC to AD 5874897.
 
-A day is its number since 2000-01-01, a year is astronomical: 0 is 1 BC. Python's own `datetime` ends at the year 9999.
+Python's `datetime` ends at the year 9999. Days are counted from 2000-01-01, and years are astronomical: year 0 is 1 BC.
 
 Source: H. Hinnant, "chrono-Compatible Low-Level Date Algorithms"; the limits are those of `datatype/timestamp.h`.
 """

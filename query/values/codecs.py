@@ -1,6 +1,6 @@
-"""How values of each type are written and read: PostgreSQL's text and binary forms, which clients see.
+"""Look up the codec for a type's text and binary wire formats.
 
-A family of types has a module with `CODECS`; it is imported when the first value of such a type comes by.
+Each family of types has a module that defines `CODECS`, and is imported on first use.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """The four functions of a type; none is ever given NULL.
+    """A type's input and output functions for the text and binary formats. They are never called with NULL.
 
-    `typmod` is the modifier of a column or a cast, `varchar(5)`; -1: none. Reading raises `SqlError`, with PostgreSQL's
-    own words, for what is no value of the type.
+    `typmod` is the modifier of a column or cast, as in `varchar(5)`, or -1 for none. Invalid input raises `SqlError`
+    with PostgreSQL's message.
     """
 
     read_text: Callable[[str, int, Settings], Value]

@@ -1,7 +1,6 @@
-"""Year, month, day and time, as the pieces of a text give them one after the other (`query.values.date_reader`).
+"""Accumulate year, month, day and time from the tokens of a date string, for `query.values.date_reader`.
 
-Each piece gives fields that nothing before it has given, or the text is wrong. Which field a plain number is depends on
-what is known by then, and on the session's DateStyle.
+Setting a field twice is an error. The meaning of a bare number depends on the fields already set and on DateStyle.
 
 Source: PostgreSQL 15, appendix B.1.
 """
@@ -25,7 +24,7 @@ INT4_MAX = 2**31 - 1
 
 
 class Fields:
-    """What a text has given so far, as bits in `seen`, and the values."""
+    """The date and time fields parsed so far. `seen` is a bit mask of the fields that are set."""
 
     def __init__(self, complaint: Complaint, settings: Settings) -> None:
         self.complaint = complaint

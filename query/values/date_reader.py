@@ -1,7 +1,7 @@
-"""A date or a time of day, out of the text that somebody has written for it.
+"""Parse date, timestamp and time-of-day strings.
 
-The text is cut into pieces by their looks (`date_words`), and they are gone through once, from left to right; what a
-piece means depends on what is known by then (`date_fields`).
+`query.values.date_words` tokenizes the input. The tokens are then interpreted once from left to right, each according
+to the fields already set (`query.values.date_fields`).
 
 Source: PostgreSQL 15, appendix B.1.
 """
@@ -51,7 +51,7 @@ def read_time(complaint: Complaint, settings: Settings) -> tuple[int, int]:
 
 
 class _Reader(ABC):
-    """What both have in common. A piece that says what the next one is stands in `expects` until then."""
+    """Base of the timestamp and time parsers. `expects` holds a prefix that gives the next token its meaning."""
 
     def __init__(self, complaint: Complaint, settings: Settings) -> None:
         self.complaint = complaint
@@ -187,7 +187,7 @@ class _Reader(ABC):
 
 
 class _MomentReader(_Reader):
-    """For dates and timestamps."""
+    """Parses dates and timestamps."""
 
     def take_time(self, text: str) -> int:
         given = super().take_time(text)
@@ -263,7 +263,7 @@ class _MomentReader(_Reader):
 
 
 class _TimeReader(_Reader):
-    """For times of day. A date may stand before them: it tells what a zone's clocks show."""
+    """Parses times of day. An optional leading date determines the time zone's UTC offset."""
 
     def take_date(self, index: int, text: str) -> int:
         looks = [look for look, _ in self.pieces]

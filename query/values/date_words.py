@@ -1,7 +1,7 @@
-"""The words and the pieces that dates, times and intervals are written with.
+"""The tokenizer and keywords for date, time and interval input.
 
-PostgreSQL takes a date in nearly any order, because it first cuts the text into pieces by their looks alone; what a
-piece means is found out afterwards, from what is known by then (`query.values.date_reader`).
+PostgreSQL accepts date fields in almost any order, because it first classifies tokens by their shape alone.
+`query.values.date_reader` then interprets each token in context.
 
 Source: PostgreSQL 15, appendix B.1 (date/time input interpretation) and B.3 (key words).
 """
@@ -19,7 +19,7 @@ from query.errors import SqlError
 
 
 class Look(Enum):
-    """What a piece looks like."""
+    """The lexical category of a token in date or time input."""
 
     NUMBER = 1  # digits, perhaps with a point
     DATE = 2  # digits or letters with - / . between them; or the name of a zone
@@ -30,7 +30,7 @@ class Look(Enum):
 
 
 class Role(Enum):
-    """What a word is for."""
+    """The category of a date or time keyword, such as month, weekday or era."""
 
     SPECIAL = 1  # stands for a whole date: now, infinity …
     MONTH = 2
@@ -127,7 +127,7 @@ def speaks_of_now(text: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Complaint:
-    """How a mistake in a text is told."""
+    """Raises PostgreSQL's errors for one invalid date, time or interval string."""
 
     type_name: str
     text: str

@@ -1,4 +1,4 @@
-"""Dates and times as clients write and read them, text and binary.
+"""Text and binary formats of dates and times.
 
 Source: PostgreSQL 15, section 8.5 and appendix B; `date.c` and `timestamp.c` for the binary forms.
 """

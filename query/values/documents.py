@@ -1,6 +1,6 @@
-"""json and jsonb as clients write and read them.
+"""Text and binary formats of json and jsonb.
 
-A json value is kept as it was written, once it is known to be one; a jsonb value in one form for all ways to write it.
+A json value is validated and stored verbatim. A jsonb value is stored in normalized form.
 
 Source: PostgreSQL 15, section 8.14.
 """

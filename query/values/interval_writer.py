@@ -1,4 +1,4 @@
-"""Intervals as text, in the four styles that a session can ask for.
+"""Format intervals as text in each of the four IntervalStyle formats.
 
 Source: PostgreSQL 15, section 8.5.5 (interval output).
 """

@@ -1,4 +1,4 @@
-"""Intervals: months, days and microseconds, kept apart because neither a month nor a day is always as long.
+"""Parse and store intervals. Months, days and microseconds are separate, because months and days vary in length.
 
 Source: PostgreSQL 15, section 8.5.4 (interval input), and ISO 8601, 4.4.3.2 and 4.4.3.3.
 """
@@ -94,7 +94,7 @@ def read(text: str, typmod: int, settings: Settings) -> bytes:
 
 
 class _Sum:
-    """What the pieces give together."""
+    """The running total of the quantities parsed from an interval string."""
 
     def __init__(self, complaint: Complaint) -> None:
         self.complaint = complaint

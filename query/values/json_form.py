@@ -1,6 +1,6 @@
-"""JSON as Python has it, and jsonb as text: keys in order, each once, numbers with all their digits.
+"""Convert between Python JSON values and normalized jsonb text, with sorted unique keys and exact numbers.
 
-Objects are ordered by the length of their keys, then by their bytes, as PostgreSQL stores them; `dict` keeps that.
+Object keys are sorted by length and then by bytes, as in PostgreSQL. `dict` preserves that order.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The SQL/JSON path language: its texts as trees, and as PostgreSQL writes them.
+"""Parse SQL/JSON path expressions, and print them as PostgreSQL does.
 
-`strict $.a[*] ? (@.b == 1).c`: a path begins somewhere and goes on step by step; between paths stand operators.
+A path such as `strict $.a[*] ? (@.b == 1).c` is a starting value followed by accessor steps. Operators combine paths.
 
 Source: PostgreSQL 15, section 9.16.2; `jsonpath_gram.y` and `jsonpath_scan.l`.
 """
@@ -26,9 +26,9 @@ from query.values.numerics import parsed as parsed_number
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A part of an expression, and the steps that go on from it.
+    """A node of a JSON path expression, with the accessor steps that follow it.
 
-    `kind` is an operator, or "$", "@", "last", "value", "variable"; of steps it is ".", ".*", "[", "[*]", "**", "?" and
+    `kind` is an operator, "$", "@", "last", "value" or "variable". For a step it is ".", ".*", "[", "[*]", "**", "?" or
     "method".
     """
 

@@ -1,7 +1,7 @@
-"""Keys: bytes that compare as the values of a type do, for those whose stored forms don't, and for what holds them.
+"""Order-preserving byte keys, for types whose stored form does not sort correctly and for containers of them.
 
-Two values that are equal have the same key, so it serves to group and to find doubles as well as to sort: 1.0 and 1.00
-are one numeric. A key never is the beginning of another one, and can be followed by the next.
+Equal values, such as the numerics 1.0 and 1.00, have the same key, so keys also serve for grouping and deduplication.
+No key is a prefix of another, so keys can be concatenated.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Truth values, whole numbers and floating-point numbers as clients write and read them.
+"""Text and binary formats of booleans, integers and floats.
 
 Source: PostgreSQL 15, `bool.c`, `int.c`, `numutils.c`, `float.c` and `oid.c`.
 """
@@ -43,7 +43,7 @@ _INTEGER = re.compile(r"[ \t\n\v\f\r]*([+-]?[0-9]+)[ \t\n\v\f\r]*")
 
 
 class Whole:
-    """A type of whole numbers with its bounds."""
+    """Parses and encodes the values of one integer type, checking its range."""
 
     def __init__(self, name: str, lowest: int, highest: int, layout: str) -> None:
         self.name = name
@@ -90,7 +90,7 @@ INT8 = Whole("bigint", -(2**63), 2**63 - 1, ">q")
 
 
 class Oid(Whole):
-    """Numbers of objects; -1 is the highest, as C has it."""
+    """Parses and encodes oids. Negative input wraps around as in C, so -1 is the largest oid."""
 
     def read_text(self, text: str, _typmod: int = -1, _settings: object = None) -> int:
         return Whole.read_text(self, text) % 2**32

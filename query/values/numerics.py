@@ -1,7 +1,7 @@
-"""Exact numbers: as clients write and read them, and as `Decimal`s to compute with.
+"""Text and binary formats of `numeric`, and conversion to `Decimal` for arithmetic.
 
-A numeric has a *scale*, the digits behind its point, which is part of it: 1.50 and 1.5 are equal and print differently.
-A `Decimal` has that as well (its exponent), so no more is needed than never to let one lose it.
+A numeric's scale is part of its value: 1.50 and 1.5 are equal but print differently. A `Decimal` holds the scale as its
+exponent, which conversions must preserve.
 
 Source: PostgreSQL 15, `numeric.c`.
 """

@@ -1,4 +1,4 @@
-"""The stored form of records: rows of a table as one value, or what ROW(…) makes."""
+"""The stored form of records: whole-row values and the results of ROW(…)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records as clients read them: (1,"a b",). Nobody can write one, for it doesn't say what its fields are.
+"""Output formats of records, such as (1,"a b",). Input is unsupported, because the field types are unknown.
 
 Source: PostgreSQL 15, section 8.16.6, and `rowtypes.c`.
 """

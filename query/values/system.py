@@ -1,4 +1,4 @@
-"""Types that hardly anything but the system's own tables has.
+"""Text and binary formats of types used mainly by system catalogs, such as oidvector, aclitem and tid.
 
 Source: PostgreSQL 15, `int.c`, `oid.c` (the vectors), `acl.c`, `tid.c`.
 """

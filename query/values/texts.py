@@ -1,6 +1,6 @@
-"""Text, bytes and UUIDs as clients write and read them.
+"""Text and binary formats of strings, bytea and UUIDs.
 
-Source: PostgreSQL 15, `varlena.c`, `varchar.c`, `uuid.c` and `char.c`, for what is accepted, and the words of errors.
+Source: PostgreSQL 15, `varlena.c`, `varchar.c`, `uuid.c` and `char.c`, for accepted input and error messages.
 """
 
 from __future__ import annotations

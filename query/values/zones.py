@@ -1,7 +1,7 @@
-"""Time zones: what clocks show somewhere at an instant, and which instant somebody means by what they show.
+"""Look up time zones, and convert between UTC and local time.
 
-A zone is asked for by a name of the tz database, by an abbreviation (`PST`), or by a rule in the manner of POSIX
-(`EST5EDT`, `<+03>-3`), as PostgreSQL takes them. The database is the machine's own, or that of the package `tzdata`.
+As in PostgreSQL, a zone is given by a tz database name, an abbreviation (`PST`) or a POSIX rule (`EST5EDT`, `<+03>-3`).
+The tz database comes from the system or from the `tzdata` package.
 
 Source: PostgreSQL 15, appendices B.4 and B.5.
 """
@@ -183,7 +183,7 @@ def zone_by_offset(east: int) -> Zone:
 
 @dataclass(frozen=True, slots=True)
 class Abbreviation:
-    """A short name: an offset, or a zone which has it at some times."""
+    """A time zone abbreviation, which denotes either a fixed offset or a zone whose offset for it has varied."""
 
     name: str
     offset: int = 0

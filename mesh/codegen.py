@@ -1,8 +1,7 @@
-"""How a message is made from what msgpack has read, and taken apart again, as fast as Python can.
+"""Generates fast converters between message dataclasses and the plain lists that msgpack reads and writes.
 
-The ledger's nodes do little else: each change is read on every one of them. So a function is written for each class of
-messages, as `dataclasses` writes an `__init__`, with all that is nested in it: on the way of a write a call costs more
-than what most of these parts need.
+Every replica decodes every log entry, so this is a hot path. Each message class gets generated functions, much as
+`dataclasses` generates `__init__`. Nested types are inlined, because a call costs more than converting most fields.
 """
 
 from __future__ import annotations
@@ -24,23 +23,23 @@ Convert = Callable[[Any], Any]
 Upgrade = Callable[[list[Any]], list[Any]]
 
 PLAIN = (int, str, bytes, bool, float)
-"""What msgpack writes as it is."""
+"""The types that msgpack serializes without conversion."""
 
 
 @dataclass(slots=True)
 class Kind:
-    """A class of messages, as others that hold such a message find it."""
+    """A codec's registry entry for one message class: its wire name, version and converters."""
 
     cls: type
     kind: str
     version: int
     upgrades: Mapping[int, Upgrade]
-    encode: Convert  # a message as it travels; both are made with the first one
-    decode: Convert  # what travelled
+    encode: Convert  # message to raw list; both converters are generated on first use
+    decode: Convert  # raw list to message
 
 
 def taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
-    """What makes `[kind, version, fields]` of a message of this class."""
+    """Generate the encoder that converts a message of this class to `[kind, version, fields]`."""
     source = _Taking(kinds)
     kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
     source.line(f"return [{kind}, {version}, {source.fields(cls, 'record')}]")
@@ -54,12 +53,12 @@ def _fields_taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
 
 
 def maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
-    """What makes a message of `[kind, version, fields]`; raises ProtocolError for anything else.
+    """Generate the decoder that builds a message from `[kind, version, fields]`, or raises ProtocolError.
 
     Args:
-        cls: Its class.
-        kinds: This one, and the messages that may be nested in it.
-        other: Makes what is not of this class, or of another version than the present one.
+        cls: The message class.
+        kinds: The registry entries of this class and of the messages that may be nested in it.
+        other: The fallback decoder, for another class or another version than the current one.
     """
     source = _Making(kinds, other)
     kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
@@ -79,14 +78,17 @@ def _fields_maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Conv
 
 
 class _Source:
-    """The lines of one function. They hold names of fields, and numbers; all else it knows by names of our own."""
+    """Builds the source code of one generated function.
+
+    Only field names and numbers are written into the source. Other values are passed in as generated global names.
+    """
 
     def __init__(self, known: Mapping[str, Any]) -> None:
         self.known: dict[str, Any] = dict(known)
         self._lines: list[str] = []
         self._depth = 1
         self._variables = 0
-        self.inside: list[type] = []  # the records that are being written, from the outermost
+        self.inside: list[type] = []  # the dataclasses being inlined, outermost first
 
     def know(self, value: Any) -> str:
         name = f"k{len(self.known)}"
@@ -114,7 +116,7 @@ class _Source:
 
     @contextmanager
     def writing(self, cls: type) -> Iterator[list[tuple[str, Any]]]:
-        """Gives the names and types of its fields."""
+        """Yield a dataclass's field names and types, and mark the class as being inlined to detect recursion."""
         self.inside.append(cls)
         hints = typing.get_type_hints(cls)
         yield [(field.name, hints[field.name]) for field in dataclasses.fields(cls)]
@@ -122,7 +124,7 @@ class _Source:
 
 
 class _Taking(_Source):
-    """Writes expressions: for what travels in place of a value."""
+    """Generates an encoder's source: expressions that convert each value to its wire form."""
 
     def __init__(self, kinds: Mapping[type, Kind]) -> None:
         super().__init__({"kinds": kinds})
@@ -146,7 +148,7 @@ class _Taking(_Source):
             many = value if one == item else f"[{one} for {item} in {value}]"
             return many if origin is tuple else f"sorted({many})"
         if issubclass(hint, Enum):
-            return f"{value}._value_"  # what `value` finds by two calls
+            return f"{value}._value_"  # `.value` would cost two calls
         if hint in self.inside:
             return f"{self.know(_made_later(lambda: _fields_taker(hint, self._kinds)))}({value})"
         if _is_record(hint):
@@ -155,7 +157,7 @@ class _Taking(_Source):
 
 
 class _Making(_Source):
-    """Writes lines that check a variable, and returns the expression of what it means."""
+    """Generates a decoder's source: statements that validate each raw value, and an expression for the decoded one."""
 
     def __init__(self, kinds: Mapping[type, Kind], other: Convert) -> None:
         super().__init__({"other_than": _other_than, "too_few": _too_few, "damaged": _damaged})
@@ -164,7 +166,7 @@ class _Making(_Source):
 
     @contextmanager
     def refusing(self, cls: type) -> Iterator[None]:
-        """Whatever Python does not like about a value is the sender's fault."""
+        """Wrap the generated code so that a ValueError or TypeError is reported as a malformed message."""
         with self.block("try:"):
             yield
         with self.block("except (ValueError, TypeError) as error:"):
@@ -200,7 +202,7 @@ class _Making(_Source):
             return f"{origin.__name__}({self._sequence(arguments[0], raw)})"
         if issubclass(hint, Enum):
             [member] = self.variables(1)
-            members = {member.value: member for member in hint}  # four times as fast as to call the class
+            members = {member.value: member for member in hint}  # four times as fast as calling the class
             self.line(f"{member} = {self.know(members)}.get({raw})")
             self.line(f"if {member} is None: raise damaged({self.know(hint)}, repr({raw}))")
             return member
@@ -236,10 +238,10 @@ class _Making(_Source):
         return made
 
     def _nested(self, classes: Sequence[type], raw: str) -> str:
-        """One of these messages: of its present version as a rule, and then there is nothing to ask."""
+        """Generate code that decodes a nested message of one of these classes, dispatching directly on its kind."""
 
         def other(raw: Any) -> Any:
-            for entry in self._kinds.values():  # before it is made: it might hold another, and that one another
+            for entry in self._kinds.values():  # check before decoding, or messages could nest without limit
                 if entry.kind == raw[0] and entry.cls not in classes:
                     raise ProtocolError(f"unexpected {entry.cls.__name__} message")
             return self._other(raw)
@@ -253,7 +255,7 @@ class _Making(_Source):
 
 
 def _parts_of(hint: Any) -> tuple[Any, Any, tuple[Any, ...]]:
-    """A type, what it is made of, and its arguments; only what has a form on the wire."""
+    """Return a type hint without `NewType` wrappers, its origin and its arguments. Reject unserializable types."""
     while isinstance(hint, typing.NewType):
         hint = hint.__supertype__
     origin = typing.get_origin(hint)
@@ -270,7 +272,7 @@ def _is_record(cls: type) -> bool:
 
 
 def _made_later(make: Callable[[], Convert]) -> Convert:
-    """For a record that holds its own kind: one function within the other would have no end."""
+    """Defer generating a converter until its first call, because inlining a recursive dataclass would never end."""
     made: list[Convert] = []
 
     def convert(value: Any) -> Any:
@@ -283,19 +285,22 @@ def _made_later(make: Callable[[], Convert]) -> Convert:
 
 @cache
 def _thawed(cls: type) -> type:
-    """The same class, empty and not frozen: to fill one of these and then to make it the other takes half the time."""
+    """Return a mutable subclass of a frozen dataclass, whose instances start empty.
+
+    Filling such an instance and then assigning `__class__` takes half as long as the normal constructor.
+    """
     plain = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
     return type(cls.__name__, (cls,), {"__slots__": (), **plain})
 
 
 def _has_slots_alone(cls: type, names: Sequence[str]) -> bool:
-    """Whether to fill its slots is all that its `__init__` does."""
+    """Return whether the class's `__init__` only assigns slots, so that the decoder may bypass it."""
     slots = [getattr(cls, name, None) for name in names]
     return not hasattr(cls, "__post_init__") and all(isinstance(slot, MemberDescriptorType) for slot in slots)
 
 
 def _other_than(hint: type, raw: Any) -> ProtocolError:
-    """What stands where something of this type should."""
+    """Build the error for a value of the wrong type."""
     return ProtocolError(f"expected {hint.__name__} and got {type(raw).__name__}")
 
 

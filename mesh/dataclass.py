@@ -1,10 +1,10 @@
-"""`dataclass` as in the standard library, and cheaper for the classes that this project is full of: frozen, with slots.
+"""A replacement for the standard `dataclass` that is cheaper for frozen classes with slots.
 
-A daemon has four hundred of them. The library writes six functions for each, which took half of the time in which a
-daemon starts, and 4 MB of its memory. Here a class gets an `__init__` of its own and shares all else; and as that fills
-the slots by itself, an instance is made in half the time, too.
+The daemon has four hundred such classes. The standard library generates six methods for each, which costs half of the
+startup time and 4 MB of memory. Here only `__init__` is generated, and the code of the other methods is shared. That
+`__init__` writes the slots directly, so it is also twice as fast.
 
-Everything in `dataclasses` works with them, but a class of the one kind cannot inherit from a frozen one of the other.
+All functions of `dataclasses` work on these classes, but neither kind can inherit from a frozen class of the other.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ _is_lazy = False
 
 
 def write_when_asked() -> None:
-    """The classes that are made from now on get each of their own functions at its first use.
+    """Make frozen dataclasses that are defined from now on generate their methods on first use.
 
-    A quiet daemon never uses most of them. It is not for the sessions' process, where the time to write them would
-    count against a statement's turn.
+    An idle daemon never calls most of them. The SQL process must not use this, because the generation would count
+    against a statement's time slice.
     """
     global _is_lazy
     _is_lazy = True
 
 
 def frozen(cls: type[T]) -> type[T]:
-    """What `dataclass(frozen=True, slots=True)` makes of a class, made here."""
+    """Build the equivalent of `dataclass(frozen=True, slots=True)(cls)` at a lower cost."""
     text = cls.__doc__
     cls.__doc__ = text or "without one the library would work out the signature, and write it there"
     made: type[T] = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
     made.__doc__ = text
     if "__weakref__" in vars(made):
-        # The first releases of Python 3.11 leave it there (gh-102069), and it keeps the class without slots alive.
+        # Early Python 3.11 releases leave this attribute (gh-102069), which keeps the original class alive.
         delattr(made, "__weakref__")
     write = _Unwritten if _is_lazy else _written
     functions = _SHARED | {name: write(made, name) for name in ("__init__", "__eq__", "__hash__")}
@@ -50,7 +50,7 @@ def frozen(cls: type[T]) -> type[T]:
 
 
 class _Unwritten:
-    """Stands where a function of a class will be once somebody has asked for it."""
+    """A descriptor that generates a dataclass method on first access and replaces itself with that method."""
 
     __slots__ = ("_cls", "_name")
 
@@ -71,7 +71,7 @@ def _written(cls: type, name: str) -> Callable[..., Any]:
 
 
 def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:
-    """What fills the slots, written for this class as the library would."""
+    """Generate an `__init__` that has the standard dataclass signature and writes the slots directly."""
     known: dict[str, Any] = {"MISSING": MISSING}
     parameters, lines = ["self"], []
     for place, field in enumerate(fields):
@@ -92,7 +92,7 @@ def _init(cls: type, fields: Sequence[Field[Any]]) -> Callable[..., None]:
         lines.append("    self.__post_init__()")
     exec("\n".join([f"def __init__({', '.join(parameters)}):", *(lines or ["    pass"])]), known)  # noqa: S102
     init: Callable[..., None] = known["__init__"]
-    init.__qualname__ = f"{cls.__qualname__}.__init__"  # by which a missing argument is told
+    init.__qualname__ = f"{cls.__qualname__}.__init__"  # shown in the error for a missing argument
     return init
 
 
@@ -118,7 +118,7 @@ def _refuse(self: object, name: str, value: object = None) -> NoReturn:
 
 
 def _state(self: Any) -> list[Any]:
-    """For `pickle` and `copy`."""
+    """Return the field values, as `__getstate__` for `pickle` and `copy`."""
     return [getattr(self, field.name) for field in dataclasses.fields(self)]
 
 
@@ -141,6 +141,6 @@ if TYPE_CHECKING:
 else:
 
     def dataclass(cls=None, /, **options):
-        """The library's, or `frozen`."""
+        """Apply `frozen` to a frozen class with slots, and the standard `dataclass` to any other."""
         make = frozen if options == FROZEN else dataclasses.dataclass(**options)
         return make if cls is None else make(cls)

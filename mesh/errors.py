@@ -1,27 +1,27 @@
-"""The tree of errors, and what each edge makes of it.
+"""The exception hierarchy, and its mapping to exit codes and HTTP statuses.
 
-    FreecloudError                       code, kind; what failed, why, what to do
-    ├── UsageError            usage      the caller said something that cannot be meant
-    │   └── ManifestError                  … in app.yaml, at a line and column
-    ├── MissingError          missing    no such thing
-    ├── RefusedError          refused    understood, and not allowed
-    │   ├── InviteRefused                  the token: expired, used up, voided, foreign, damaged
-    │   ├── FencedError                    this replica's memory is not the one the mesh knows
-    │   └── UpgradeNeeded                  said by something newer than this program
-    ├── UnavailableError      unavailable  not now; nothing changed
-    │   ├── NoQuorumError                  the voters needed for a decision cannot be reached
-    │   ├── UnreachableError               the peer cannot be reached
-    │   └── DeadlineError                  the time that the caller gave has run out
-    ├── OutcomeUnknown        unavailable  sent, and no answer came: it may have happened
-    ├── ConflictError         conflict   the thing changed since the caller looked
-    ├── ExhaustedError        exhausted  a limit was reached; the message names it
-    └── FailedError           failed     it was tried and did not work
-        ├── DiskError                      a durable write or read failed: the process must end
-        ├── DamagedError                   stored bytes are not what was written
-        └── ProtocolError                  the other side broke the protocol; its fault
+    FreecloudError            kind         has a code, and says what failed, why, and what to do
+    ├── UsageError            usage        the input is invalid
+    │   └── ManifestError                    in app.yaml, at a line and column
+    ├── MissingError          missing      the object does not exist
+    ├── RefusedError          refused      the request is valid but not allowed
+    │   ├── InviteRefused                    the token is expired, used up, revoked, corrupt or for another mesh
+    │   ├── FencedError                      this node's Raft state is not the one that the mesh has on record
+    │   └── UpgradeNeeded                    the data comes from a newer version
+    ├── UnavailableError      unavailable  a temporary failure
+    │   ├── NoQuorumError                    a quorum of voters cannot be reached; nothing changed
+    │   ├── UnreachableError                 the peer cannot be reached; nothing changed
+    │   └── DeadlineError                    the caller's deadline has passed
+    ├── OutcomeUnknown        unavailable  the request was sent and got no response, so it may have taken effect
+    ├── ConflictError         conflict     the object has changed since the caller read it
+    ├── ExhaustedError        exhausted    a limit was reached; the message names it
+    └── FailedError           failed       the operation was attempted and failed
+        ├── DiskError                        a durable write or read failed, and the process must exit
+        ├── DamagedError                     stored data is corrupt
+        └── ProtocolError                    the other side violated the protocol
 
-Errors are raised where the cause is known and turned into a tongue (exit status, HTTP status) at the edge,
-by one table each. "Does not apply" is a returned reason, never one of these.
+An error is raised where its cause is known. The CLI and the API each translate it with one table. A function that
+merely does not apply to its input returns a reason instead of raising.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from enum import Enum
 from typing import ClassVar
 
 LIMIT = "limit"
-"""What the code of an error begins with when a limit was hit."""
+"""The prefix of all error codes that report a reached limit."""
 
 
 class Kind(Enum):
-    """What a caller can do about an error; each edge maps these and nothing else."""
+    """The category of an error, which alone determines the CLI's exit code and the API's HTTP status."""
 
     USAGE = "usage"
     MISSING = "missing"
@@ -67,13 +67,13 @@ HTTP_STATUS: dict[Kind, int] = {
 
 
 class FreecloudError(Exception):
-    """An error that a person will read.
+    """The base class of all errors that are shown to users.
 
     Args:
         what: What failed, as a short sentence without a full stop.
         why: The cause, if it is known.
         hint: What to do next, if there is something to do.
-        code: Overrides the class's stable code, for a reason finer than the class.
+        code: A more specific stable code than the class's default.
     """
 
     code: ClassVar[str] = "error"
@@ -101,7 +101,7 @@ class UsageError(FreecloudError):
 
 
 class ManifestError(UsageError):
-    """A mistake in app.yaml, with the place where it stands (both counted from 1)."""
+    """An error in app.yaml, with its line and column (both counted from 1)."""
 
     code = "manifest.invalid"
 
@@ -125,7 +125,7 @@ class RefusedError(FreecloudError):
 
 
 class InviteRefused(RefusedError):
-    """An invite token that admits nobody; `stable_code` says which way: invite.expired, invite.used-up, …"""
+    """An invite token was rejected. `stable_code` gives the reason, such as `invite.expired` or `invite.used-up`."""
 
     code = "invite.refused"
 
@@ -156,7 +156,7 @@ class DeadlineError(UnavailableError):
 
 
 class OutcomeUnknown(FreecloudError):
-    """The request was sent and its answer was lost: it may or may not have happened."""
+    """The request was sent but no response arrived, so it may or may not have taken effect."""
 
     code = "outcome-unknown"
     kind = Kind.UNAVAILABLE
@@ -190,9 +190,9 @@ class ProtocolError(FailedError):
 
 
 def error_classes() -> tuple[type[FreecloudError], ...]:
-    """Every class of the tree above, root first; rebuilt errors and the documentation test enumerate it.
+    """Return the error classes of this module, base class first, for `rebuild` and the documentation test.
 
-    What a package derives for itself travels as its nearest class here, with its own code.
+    A subclass that another package defines reaches a remote caller as the nearest of these classes, with its own code.
     """
     found: list[type[FreecloudError]] = [FreecloudError]
     for parent in found:
@@ -201,7 +201,7 @@ def error_classes() -> tuple[type[FreecloudError], ...]:
 
 
 def rebuild(code: str, kind: Kind, what: str, why: str, hint: str) -> FreecloudError:
-    """The error that a peer or the daemon described in these fields, as the nearest class of the tree."""
+    """Reconstruct an error received from a peer or the daemon, using the class that best matches its code and kind."""
     for cls in error_classes():
         if cls.code == code and cls is not ManifestError:
             return cls(what, why=why, hint=hint)

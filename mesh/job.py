@@ -1,4 +1,4 @@
-"""Background work as its owner sees it: what it is called, what it is doing, and how far it is."""
+"""Progress reporting for a node's background jobs."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from dataclasses import dataclass
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """One piece of it that is under way."""
+    """A running background job and its progress."""
 
     name: str  # "files.repair"
     text: str
-    total: int  # units of work, as far as is known before
+    total: int  # units of work, as estimated at the start
     done: int = 0
 
     @property
@@ -22,14 +22,14 @@ class Job:
 
 
 class Jobs:
-    """What is under way on a node; whoever works tells it here."""
+    """The registry of the background jobs that are running on this node."""
 
     def __init__(self) -> None:
         self._running: list[Job] = []
 
     @contextmanager
     def running(self, name: str, text: str, total: int) -> Iterator[Job]:
-        """A job for as long as the block; whoever works counts in its `done`."""
+        """Register a job for the duration of the block. The caller reports progress by increasing `Job.done`."""
         job = Job(name, text, total)
         self._running.append(job)
         try:
@@ -38,5 +38,5 @@ class Jobs:
             self._running.remove(job)
 
     def list(self) -> tuple[Job, ...]:
-        """Those that have begun, the oldest first."""
+        """Return the running jobs, oldest first."""
         return tuple(self._running)

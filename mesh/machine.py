@@ -1,8 +1,8 @@
-"""The one shape of every protocol machine in this project.
+"""The common interface of all protocol state machines.
 
-A machine does no I/O. Inputs (`receive`, `propose`, `tick`, …) only change its state; `take_output()` drains what
-it wants done as one frozen value; `next_deadline()` says when it wants to be woken. Time and randomness come in as
-arguments, so that the same inputs in the same order give the same outputs, byte for byte.
+A state machine does no I/O. Inputs (`receive`, `propose`, `tick`, …) only change its state, `take_output()` returns the
+pending effects as one frozen value, and `next_deadline()` says when to wake it. Time and randomness are arguments, so
+the same inputs in the same order give byte-identical outputs.
 
 Source: the shape of aioquic's `quic/connection.py` (`get_timer`, `handle_timer`, `datagrams_to_send`).
 """
@@ -15,28 +15,29 @@ from typing import Protocol, TypeVar
 OutputT_co = TypeVar("OutputT_co", covariant=True)
 
 ASLEEP = inf
-"""What `next_deadline()` returns when only an input can make the machine act."""
+"""The value of `next_deadline()` when no timer is pending, so that only an input can make the state machine act."""
 
 BEAT_S = 1.0
 
 PATIENCE_S = 0.2
-"""So late may a shell be on purpose with a deadline that was far away. It is longer than the heartbeats of a leader are
-apart, which wake every voter of an idle mesh."""
+"""How late a driver may fire a distant timer in order to share a wake-up. It exceeds the leader's heartbeat
+interval, at which every voter of an idle mesh wakes anyway.
+"""
 
 
 def on_beat(due: float) -> float:
-    """The first beat from then on. What is not urgent is done on it, so that a node at rest wakes once for all."""
+    """Round a time up to a multiple of `BEAT_S`, so that an idle node wakes once for all non-urgent timers."""
     return ceil(due / BEAT_S) * BEAT_S
 
 
 class Machine(Protocol[OutputT_co]):
-    """What `mesh.loop.driver.drive` and the simulator need of a machine; times are seconds on one monotonic clock."""
+    """An I/O-free state machine that `mesh.loop.driver.drive` or the simulator runs. Times are monotonic seconds."""
 
     def tick(self, now: float) -> None:
-        """Take note of the time; fires every timer that is due. Calling it early or twice changes nothing."""
+        """Advance the time and fire every timer that is due. Calling this early or twice is harmless."""
 
     def next_deadline(self) -> float:
-        """The time of the next timer, or `ASLEEP`. Never earlier than the last `now` unless something is due."""
+        """Return the time of the next timer, or `ASLEEP`. It precedes the last `now` only if a timer is overdue."""
 
     def take_output(self) -> OutputT_co:
-        """What is to be done since the last call, drained: a second call returns an empty output."""
+        """Return and clear the effects that have accumulated since the last call."""

@@ -1,6 +1,6 @@
-"""The names everything is called by: nodes, meshes, members' roles.
+"""Node ids, mesh ids and member roles.
 
-A node's id is a hash of its public key: it can be computed by anyone who has the key and chosen by no one.
+A node's id is a hash of its public key, so it can be verified from the key and cannot be chosen.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MeshId = NewType("MeshId", str)
 
 
 def node_id_of(public_key: bytes) -> NodeId:
-    """The id of the node that owns this 32-byte Ed25519 public key."""
+    """Compute a node's id from its 32-byte Ed25519 public key."""
     if len(public_key) != 32:
         raise ValueError("an Ed25519 public key must be 32 bytes long")
     return NodeId(base32(hashlib.blake2b(public_key, digest_size=16, person=b"freecloud-node").digest()))
@@ -27,14 +27,14 @@ def node_id_of(public_key: bytes) -> NodeId:
 
 @lru_cache(maxsize=1024)  # each datagram names its sender
 def base32(raw: bytes) -> str:
-    """Lower-case base32 without padding."""
+    """Encode bytes as lower-case base32 without padding."""
     return base64.b32encode(raw).decode().rstrip("=").lower()
 
 
 class Role(Enum):
-    """What a caller must be for a method to serve it; looked up in the ledger at every call, never remembered.
+    """The role that an RPC method requires of its caller. It is checked against the cluster state on every call.
 
-    Each includes the ones above it in this list, but for ANYONE, which is for the joining handshake alone.
+    Each role includes the ones listed before it. ANYONE is used only for the join handshake.
     """
 
     ANYONE = "anyone"

@@ -1,12 +1,11 @@
-"""How frozen dataclasses are written on a wire or a disk: msgpack with a kind and a version.
+"""Versioned msgpack serialization of frozen dataclasses, for the network and the disk.
 
-A message is `[kind, version, [field, …]]`; its fields are positional, typed by the dataclass and checked on the way
-in, so that nothing of a wrong type or size ever reaches a machine. A field added later has a default and raises the
-version: a newer program reads the older form by `upgrades`, an older program that meets a newer version says
-`UpgradeNeeded` and never guesses. Nested dataclasses that are not messages are written as their fields alone.
+A message is `[kind, version, [field, …]]`. Fields are positional and are validated against the dataclass on decoding,
+so no value of a wrong type or size reaches a state machine. A new field needs a default and a higher version. Newer
+code reads older versions through `upgrades`, and older code raises `UpgradeNeeded` for a newer version. A nested
+dataclass that is not a message is written as just its fields.
 
-Encoding is canonical (mappings and sets are sorted), so equal values give equal bytes: signatures and digests
-may be taken over them.
+Encoding is canonical (sets are sorted), so equal values give equal bytes, which can be signed or hashed.
 
 Source: chained versions as in Garage's `util/migrate.rs`; limits: see `Limits`.
 """
@@ -26,26 +25,27 @@ from mesh.errors import ProtocolError, UpgradeNeeded
 
 T = TypeVar("T")
 SMALL_BYTES = 512
-"""A packer begins with so much room, which Python's own allocator has at hand; by default it asks for 256 KiB."""
+"""The msgpack packer's initial buffer. It fits Python's small-object allocator, unlike the default of 256 KiB."""
 
 DECODER = "limit.decoder"
 
 DEPTH_MAX = 32
-"""Lists within lists. No type of a message goes deeper, as a test sees to, and nothing is made that its type does not
-allow: so nobody has to count while a message is read."""
+"""The maximum nesting depth of a message type, which a test enforces. The decoder builds only what the type allows,
+so it need not track the depth itself.
+"""
 
 _LARGE_BYTES = 64 * 1024
 _LARGE_HEAD = struct.Struct(">BI")
-"""What msgpack writes before so many bytes: "bin 32" and how many."""
+"""The msgpack header of a large byte string: the "bin 32" marker and the length."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a decoder accepts.
+    """The size limits that a decoder enforces.
 
-    Bulk payloads (chunks, archives, Raft entries) are single byte strings under `bytes_max`. `items_max` is of one
-    list. `lists_max` is of a whole message, for large ones that may come from nodes that are not trusted: a list takes
-    one byte on the wire, eighty in memory, and a microsecond.
+    `bytes_max` limits one byte string, such as a chunk, an archive or a Raft entry. `items_max` limits the length of
+    one list. `lists_max` limits the number of lists in a message. Set it for large messages from untrusted nodes,
+    because a list takes one byte on the wire but eighty in memory and a microsecond to decode.
     """
 
     total_bytes_max: int = 1024 * 1024 + 1024
@@ -59,14 +59,14 @@ DEFAULT_LIMITS = Limits()
 
 
 class _Kinds(dict[type, Kind]):
-    """By class."""
+    """Maps each message class to its registry entry. Looking up an unregistered class raises AssertionError."""
 
     def __missing__(self, cls: type) -> Kind:
         raise AssertionError(f"{cls.__name__} is not a message of this codec")
 
 
 class Codec:
-    """The table of message kinds of one domain (gossip, RPC, ledger entries, …); filled at import, then constant."""
+    """Encodes and decodes the messages of one domain, such as gossip or RPC. Messages are registered at import time."""
 
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         self._limits = limits
@@ -76,7 +76,7 @@ class Codec:
 
     @property
     def limits(self) -> Limits:
-        """What this codec's decoder accepts; who reads messages off a stream stops there."""
+        """The decoder's size limits. Code that reads messages from a stream must not buffer more than these allow."""
         return self._limits
 
     def message(
@@ -86,12 +86,12 @@ class Codec:
         upgrades: Mapping[int, Upgrade] | None = None,
         downgrades: Mapping[int, Upgrade] | None = None,
     ) -> Callable[[type[T]], type[T]]:
-        """Class decorator: gives a frozen dataclass its name and version on the wire.
+        """Return a class decorator that registers a frozen dataclass as a message with this wire name and version.
 
         Args:
             kind: The stable name, unique in this codec.
-            version: Raised with every change of the fields.
-            upgrades: For each older version, what turns its list of raw fields into the next version's.
+            version: Must be increased whenever the fields change.
+            upgrades: For each older version, a function that converts its raw fields to those of the next version.
             downgrades: For `encode_oldest`, the inverse of each upgrade that does more than append fields.
         """
 
@@ -108,26 +108,26 @@ class Codec:
         return register
 
     def kinds(self) -> dict[str, int]:
-        """Every kind with its current version, for tests and documentation."""
+        """Return each message's wire name and current version, for tests and documentation."""
         return {entry.kind: entry.version for entry in self._by_kind.values()}
 
     def classes(self) -> tuple[type, ...]:
-        """Every registered class, in the order of registration."""
+        """Return the message classes in order of registration."""
         return tuple(self._by_class)
 
     def kind_of(self, message: object) -> str:
-        """The wire name of a message of this codec."""
+        """Return a message's wire name."""
         return self._by_class[type(message)].kind
 
     def encode(self, message: object) -> bytes:
-        """The canonical bytes of a registered message."""
+        """Encode a registered message to its canonical bytes."""
         packed: bytes = msgpack.Packer(buf_size=SMALL_BYTES).pack(self._by_class[type(message)].encode(message))
         return packed
 
     def encode_oldest(self, message: object) -> bytes:
-        """Encode a message in the oldest version that can hold it, so that older programs can read it.
+        """Encode a message in the oldest format version that can represent it, so that older nodes can read it.
 
-        A version can hold it if that version's upgrade restores exactly the values that it lacks.
+        A version qualifies if its upgrade restores exactly the values that it lacks.
         """
         entry = self._by_class[type(message)]
         kind, version, fields = msgpack.unpackb(self.encode(message))
@@ -141,7 +141,7 @@ class Codec:
         return packed
 
     def encode_parts(self, message: object) -> list[bytes]:
-        """The same bytes in parts: what is large among the fields is not copied."""
+        """Encode a message as a list of buffers to be concatenated, which avoids copying large byte fields."""
         kind, version, fields = self._by_class[type(message)].encode(message)
         packer = msgpack.Packer(use_bin_type=True)
         parts = [packer.pack_array_header(3) + packer.pack(kind) + packer.pack(version)]
@@ -155,15 +155,15 @@ class Codec:
         return parts
 
     def decode(self, payload: bytes | bytearray | memoryview, expected: type[T] | None = None) -> T:
-        """The message in these bytes.
+        """Decode and validate a message.
 
         Args:
-            payload: What `encode` wrote, perhaps by another version of this program, perhaps by an enemy.
-            expected: The class it has to be; anything else is an error.
+            payload: The encoded message. It may come from another version or from an attacker.
+            expected: The class that the message must have, if any.
 
         Raises:
-            ProtocolError: The bytes are no message of this codec, or break a limit.
-            UpgradeNeeded: A kind or version that this program does not know yet.
+            ProtocolError: The bytes are not a valid message of this codec, or exceed a limit.
+            UpgradeNeeded: The message's kind or version is unknown to this node.
         """
         limits = self._limits
         if len(payload) > limits.total_bytes_max:
@@ -177,7 +177,7 @@ class Codec:
                 max_array_len=limits.items_max,
                 max_map_len=0,
                 max_ext_len=0,
-                object_hook=_never,  # empty ones pass those bounds
+                object_hook=_never,  # empty maps and extensions pass the limits above
                 ext_hook=_never,
                 list_hook=_counting(limits.lists_max) if limits.lists_max and len(payload) > limits.lists_max else None,
             )
@@ -185,14 +185,14 @@ class Codec:
             raise _unreadable(error) from error
         try:
             message: T = self._message_of(raw) if expected is None else self._by_class[expected].decode(raw)
-        except RecursionError:  # msgpack goes deeper than Python does
+        except RecursionError:  # msgpack allows deeper nesting than Python's stack
             raise ProtocolError("malformed message", why="it is nested too deeply", code=DECODER) from None
         if expected is not None and type(message) is not expected:
             raise ProtocolError(f"expected {expected.__name__} and got {type(message).__name__}")
         return message
 
     def _message_of(self, raw: Any) -> Any:
-        """What `[kind, version, fields]` says."""
+        """Build a message from `[kind, version, fields]`, upgrading an older version first."""
         if type(raw) is not list or len(raw) != 3:
             raise _not_a_message()
         kind, version, fields = raw
@@ -208,12 +208,12 @@ class Codec:
                 f"{kind!r} has format version {version}, but this node supports up to {entry.version}",
                 hint="upgrade this node",
             )
-        for old in range(version, entry.version):  # none, as a rule
+        for old in range(version, entry.version):
             upgrade = entry.upgrades.get(old)
             if upgrade is None:
                 raise ProtocolError(f"{kind!r} version {old} is no longer readable")
             try:
-                fields = upgrade(fields)  # nobody has checked them yet
+                fields = upgrade(fields)  # the fields have not been validated yet
             except (LookupError, TypeError, ValueError) as error:
                 raise ProtocolError(f"malformed {kind!r} (version {old})", why=str(error)) from error
         return entry.decode([kind, entry.version, fields])
@@ -240,7 +240,7 @@ def _never(*_: object) -> NoReturn:
 
 
 def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
-    """Is shown every list of one message."""
+    """Return a msgpack list hook that rejects a message with more than `lists_max` lists."""
     numbers = itertools.count(1)
 
     def count(items: list[Any]) -> list[Any]:
@@ -252,7 +252,10 @@ def _counting(lists_max: int) -> Callable[[list[Any]], list[Any]]:
 
 
 def _unreadable(error: Exception) -> ProtocolError:
-    """msgpack tells a bound from other damage by its words alone; maps and extensions are never allowed."""
+    """Convert a msgpack error to a ProtocolError.
+
+    Only the error's text distinguishes an exceeded limit from corruption. Maps and extensions count as corruption.
+    """
     if isinstance(error, msgpack.exceptions.StackError | RecursionError):
         return ProtocolError("malformed message", why="it is nested too deeply", code=DECODER)
     why = str(error) or type(error).__name__

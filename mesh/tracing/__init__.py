@@ -1,1 +1,1 @@
-"""W3C trace context, sampling and spans. A node imports these modules only while a destination takes traces."""
+"""W3C trace context, sampling and spans. A node imports these modules only if trace export is configured."""

@@ -8,7 +8,7 @@ from collections import deque
 from mesh.tracing.context import SAMPLED, TraceContext
 
 REQUESTS_PER_SECOND_MAX = 100
-"""Traced requests at one node's ingress, and again at its API."""
+"""The most requests that one node traces per second. Its ingress and its API are counted separately."""
 
 
 class Sampler:

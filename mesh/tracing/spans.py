@@ -10,7 +10,7 @@ from mesh.dataclass import dataclass
 from mesh.tracing.context import TraceContext
 
 TEXT_CHARACTERS_MAX = 128
-"""The length of a span's name, and of each attribute's value."""
+"""The maximum length of a span's name, and of each attribute's value."""
 
 _HTTP_METHODS = frozenset(("CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"))
 

@@ -1,19 +1,21 @@
-"""A line: a connection for large messages alone, one call at a time, beside the link to the same peer
-(`mesh.link.bulk_pool`).
+"""Bulk connections: extra connections beside a peer's main link, each carrying one large RPC at a time.
 
-What is urgent never waits behind bulk, so a link cuts bulk small and gives the kernel little of it at a time, and each
-time costs. Where nothing urgent passes, a message is sent and read as a whole, and TCP alone holds the sender back.
+A link splits large messages into small writes so that urgent frames can overtake them, which costs CPU. A bulk
+connection carries nothing urgent, so it sends whole messages and leaves flow control to TCP. `mesh.link.bulk_pool`
+manages these connections.
 
-By TLS both ends know each other, and both get the keys of this line, which its caller has drawn. Then each message is
-sealed as a whole: TLS would make records of 16 KiB, with calls and copies for each, and takes twice as long.
+TLS only authenticates both ends and transfers two fresh keys, which the client generates. Each message is then
+encrypted whole. TLS would take twice as long, because of the calls and copies for each 16 KiB record.
 
-    the caller    the nonce of its start, as in the hello of its link, behind its length | two keys           in TLS
-    the other     one byte: the line is served                                                                 in TLS
+The handshake, inside TLS:
 
-    length, 4 bytes | message, sealed by AES-256-GCM under its sender's key and its number                  both ways
+    client   length, 1 byte | its boot nonce, as in the link's hello | two keys
+    server   one byte that accepts the connection
 
-    the caller    remaining ms, 4 bytes | length of the method's name, 1 byte | the name | the request
-    the other     the answer, or why there is none (`mesh.link.methods`); and so on
+Each later message is a 4-byte length and AES-256-GCM ciphertext, using the sender's key and sequence number:
+
+    client   remaining ms, 4 bytes | length of the method name, 1 byte | the name | the request
+    server   the response or error (`mesh.link.methods`)
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from mesh.security.tls import ALPN_BULK, TlsStream
 from mesh.transports.stream import BulkStream
 
 LARGE_BYTES = 64 * 1024
-"""What is smaller is sealed and opened in no time."""
+"""Smaller messages are encrypted and decrypted immediately, without pacing or pooled buffers."""
 
 _LENGTH = struct.Struct(">I")
 _HEAD = struct.Struct(">iB")
@@ -45,21 +47,21 @@ NONCE_BYTES_MAX = 64
 
 KEY_BYTES = 32
 TAG_BYTES = 16
-_SPARE_BYTES = 16  # a cipher wants room for a block more than it fills
+_SPARE_BYTES = 16  # `update_into` needs one more block than it writes
 SERVED = b"\1"
 
 
 class AlteredError(trio.BrokenResourceError):
-    """What came is not what the peer has sent."""
+    """A received message failed authentication, so it was corrupted or tampered with."""
 
 
 class BulkLine:
-    """Whole messages over a connection whose ends know each other; one task may send while another receives.
+    """An authenticated connection that carries whole encrypted messages. One task may send while another receives.
 
     Args:
-        stream: What it goes by.
-        sealing: The key for what this end sends; nobody else ever seals under it, and no other line has it.
-        opening: The other end's.
+        stream: The underlying byte stream.
+        sealing: The key for outgoing messages. It must be unique to this direction of this connection.
+        opening: The key for incoming messages.
     """
 
     def __init__(self, stream: BulkStream, sealing: bytes, opening: bytes) -> None:
@@ -70,10 +72,10 @@ class BulkLine:
         self._rooms = shared_rooms()
 
     async def send(self, head: bytes, *parts: bytes) -> None:
-        """One message, told in parts.
+        """Encrypt and send the concatenation of `head` and `parts` as one message.
 
         Raises:
-            BrokenResourceError, ClosedResourceError: It has not left as a whole, so the peer will not act on it.
+            BrokenResourceError, ClosedResourceError: The message was not fully sent, so the peer will not act on it.
         """
         size = len(head) + sum(map(len, parts))
         if size < LARGE_BYTES:
@@ -91,7 +93,7 @@ class BulkLine:
         return length + self._sealing.encrypt(_nonce(self._sent), message, length)
 
     def _sealed_into(self, room: memoryview, size: int, *parts: bytes) -> memoryview:
-        """The same without a copy of the parts; to begin with it takes as long as to seal 100 KiB."""
+        """Encrypt the parts into a buffer without joining them. The setup costs as much as encrypting 100 KiB."""
         self._sent += 1
         _LENGTH.pack_into(room, 0, size)
         cipher = Cipher(self._sealing_key, modes.GCM(_nonce(self._sent))).encryptor()
@@ -104,15 +106,15 @@ class BulkLine:
         return room[: end + TAG_BYTES]
 
     async def next_length(self) -> int | None:
-        """Wait for a message, and learn how long it is; None when there comes none."""
+        """Wait for the next message and return its length, or None on EOF."""
         length = bytearray(_LENGTH.size)
         return int(_LENGTH.unpack(length)[0]) if await self._fill(memoryview(length)) else None
 
     async def message(self, length: int) -> memoryview | None:
-        """The message behind its length, which the caller has found bearable; None when it was cut off.
+        """Read and decrypt a message whose length the caller has checked. Return None if it is truncated.
 
         Raises:
-            AlteredError: The peer has not sent these bytes.
+            AlteredError: The message failed authentication.
         """
         if length < LARGE_BYTES:
             sealed = memoryview(bytearray(length + TAG_BYTES))
@@ -152,16 +154,16 @@ def _nonce(number: int) -> bytes:
 
 
 async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkLine:
-    """The caller's half of the opening; its cancel scope is the limit.
+    """Run the client side of the bulk connection handshake. The caller sets the timeout.
 
     Args:
-        tls: Before its handshake.
-        certificate: The peer's, as on the link.
-        boot_nonce: Of this start.
+        tls: A TLS stream that has not done its handshake yet.
+        certificate: The certificate that the peer presented on its link.
+        boot_nonce: The random id of this node's current boot.
 
     Raises:
-        UnreachableError: The peer serves no line to this node: it may be of an older version.
-        RefusedError, ProtocolError: As `TlsStream.handshake`.
+        UnreachableError: The peer did not accept the connection, perhaps because it runs an older version.
+        RefusedError, ProtocolError: See `TlsStream.handshake`.
     """
     await tls.handshake()
     stream = tls.carry_bulk()
@@ -178,10 +180,10 @@ async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
 
 
 async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
-    """What the caller's half begins with: the nonce of its start, its key, and the one for who answers.
+    """Read the client's bulk connection handshake, and return its boot nonce, the client's key and the server's key.
 
     Raises:
-        ProtocolError: It is not that.
+        ProtocolError: The handshake is malformed.
         UnreachableError: The connection ended.
     """
     opening = await _exactly(tls, 1)
@@ -205,20 +207,20 @@ async def _exactly(tls: TlsStream, count: int) -> bytes:
 
 
 def call_head(method_name: bytes, remaining_ms: int) -> bytes:
-    """What stands before a request.
+    """Encode the header that precedes a request on a bulk connection.
 
     Args:
-        method_name: Behind its length, in one byte.
-        remaining_ms: As it travels (`mesh.link.methods`).
+        method_name: The name with its one-byte length prefix.
+        remaining_ms: The time until the call's deadline, or -1 for none.
     """
     return _HEAD.pack(min(remaining_ms, REMAINING_MS_MAX), method_name[0]) + method_name[1:]
 
 
 def read_call(message: memoryview) -> tuple[int, str, memoryview]:
-    """Remaining milliseconds, the method's name, the request.
+    """Split a call from a bulk connection into its remaining milliseconds, method name and request body.
 
     Raises:
-        ProtocolError: It is no call.
+        ProtocolError: The message is malformed.
     """
     try:
         remaining_ms, length = _HEAD.unpack_from(message)

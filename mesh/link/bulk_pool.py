@@ -1,7 +1,7 @@
-"""The lines that this node has to a peer (`mesh.link.bulk_conn`): opened for a large call, kept for a moment, and few.
+"""A small pool of bulk connections (`mesh.link.bulk_conn`) to one peer, opened for large RPCs and closed when idle.
 
-They belong to their link and end with it. Where none can be had the call goes over the link: the peer may be of an
-older version, nobody may be able to dial it, or it is reached through another node.
+The connections end with the peer's main link. A call falls back to that link if no bulk connection is available, as
+when the peer runs an older version, cannot be dialled, or is reached through a relay.
 """
 
 from __future__ import annotations
@@ -21,32 +21,34 @@ from mesh.link.unary import QUESTION_BYTES_MAX
 from mesh.loop.future import Waiting
 
 LINES_MAX = 8
-"""To one peer: as many as two transfers have chunks on their way. An answer waits for the disk there."""
+"""The most bulk connections to one peer: enough for the in-flight chunks of two transfers, which wait for its disk."""
 
 PATIENCE_S = 2.0
-"""For one of them to be free: what keeps them all busy, a disk or the way there, would mostly hold up the link, too."""
+"""How long a call waits for a free bulk connection before it falls back to the link. Waiting pays, because a slow
+disk or network would usually delay the link too.
+"""
 
 OPEN_S = 1.0
 
 AGAIN_S_MIN, AGAIN_S_MAX = 5.0, 300.0
-"""After a line could not be opened; from one to the other by doubling."""
+"""The bounds of the exponential back-off after a bulk connection fails to open."""
 
 IDLE_S = 10.0
-"""Then a line is closed: it holds half a MiB at each end."""
+"""The idle time after which a bulk connection is closed, because it holds half a MiB at each end."""
 
 OpenLine = Callable[[], Awaitable[BulkLine]]
 
 
 class Lines:
-    """The lines beside one link.
+    """The pool of outbound connections for large RPCs to one peer.
 
     Args:
-        link: Theirs.
+        link: The main link to that peer. The connections end with it.
     """
 
     def __init__(self, link: Carrier) -> None:
         self._link = link
-        self.open_line: OpenLine | None = None  # it raises errors of the tree; None: the link is all there is
+        self.open_line: OpenLine | None = None  # raises `FreecloudError`; None disables bulk connections
         self._places = trio.Semaphore(LINES_MAX)
         self._idle: list[_Line] = []
         self._failures = 0
@@ -54,11 +56,13 @@ class Lines:
         self.open = 0
 
     async def ask(self, method: Method[Any, Any], request: Sequence[bytes], deadline: float) -> memoryview | None:
-        """The reply to a large call, told in parts; None when it is none or has no line, and nothing was asked.
+        """Send a large request, given as a list of buffers, over a bulk connection and return the reply.
+
+        Return None if the call is not large or no connection is usable. The peer has then not received the request.
 
         Raises:
-            OutcomeUnknown: The line was lost before the reply.
-            ExhaustedError: The reply is larger than any of this method may be.
+            OutcomeUnknown: The connection was lost before the reply.
+            ExhaustedError: The reply exceeds the method's size limit.
         """
         size = sum(map(len, request))
         is_large = method.answers_at_length or size > QUESTION_BYTES_MAX
@@ -78,7 +82,7 @@ class Lines:
 
     async def _ask(self, method: Method[Any, Any], request: Sequence[bytes], deadline: float) -> memoryview | None:
         mux = self._link.mux
-        mux.calls += 1  # a link that is running out closes behind its last call
+        mux.calls += 1  # a draining link closes after its last call
         mux.beside += 1
         try:
             line = self._take() or await self._open(self.open_line)
@@ -123,10 +127,10 @@ class Lines:
 
 
 class _Line:
-    """One line: a task reads it all the time, so that its end is noticed while nobody asks anything.
+    """A pooled bulk connection. A task reads it continuously, so that a close is detected even while it is idle.
 
     Args:
-        idle: Where it waits between two calls.
+        idle: The pool's idle list, to which the connection returns after each call.
     """
 
     def __init__(self, line: BulkLine, idle: list[_Line]) -> None:
@@ -140,7 +144,7 @@ class _Line:
         )
 
     async def run(self) -> None:
-        """Read replies until the line ends, or is not used for `IDLE_S`."""
+        """Read replies until the connection closes or has been idle for `IDLE_S`."""
         try:
             with self.scope, suppress(trio.BrokenResourceError, trio.ClosedResourceError):
                 while (length := await self._line.next_length()) is not None:
@@ -164,7 +168,7 @@ class _Line:
                 await self._line.aclose()
 
     async def ask(self, method: Method[Any, Any], request: Sequence[bytes], deadline: float) -> memoryview | None:
-        """One call; None when the request has not left as a whole. A cancelled one closes the line."""
+        """Make one call. Return None if the request was not fully sent. Cancellation closes the connection."""
         self.scope.deadline = inf
         self._reply_bytes_max = max(method.message_bytes_max, FAILURE_BYTES_MAX)
         waiting: Waiting[memoryview | FreecloudError] = Waiting()

@@ -1,4 +1,4 @@
-"""What all who work on large messages share in one loop: its time, and memory to seal and to receive them in."""
+"""CPU pacing and reusable buffers for large messages, shared by all bulk connections of an event loop."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from mesh.loop.allocator import unfilled
 from mesh.loop.clock import NodeClock
 
 ROOMS_MAX = 2
-"""That are kept for the next message, of about a MiB each."""
+"""The most free buffers that are kept for reuse. Each has about one MiB."""
 
 ROOM_STEP_BYTES = 4096
-"""Messages about full chunks differ by some bytes, and are to fit into each other's room."""
+"""Buffer sizes are rounded up to a multiple of this, so that chunk messages of nearly equal size can share buffers."""
 
 _TURNS = trio.lowlevel.RunVar["_Turns | None"]("turns for bulk", None)
 _ROOMS = trio.lowlevel.RunVar["weakref.ref[Rooms] | None"]("rooms for bulk", None)
@@ -22,14 +22,14 @@ _ROOMS = trio.lowlevel.RunVar["weakref.ref[Rooms] | None"]("rooms for bulk", Non
 class _Turns:
     def __init__(self) -> None:
         self.queue = trio.Lock()
-        self.taken_in = -1  # which turn of the loop
+        self.taken_in = -1  # the event-loop iteration in which the last message was processed
 
 
 async def bulk_turn() -> None:
-    """Wait for the right to work on one message, until the next `await`.
+    """Wait for permission to encrypt or decrypt one large message. It lasts until the next `await`.
 
-    It is handed on with a turn of trio's loop, in which all else that is ready has its time: so a heartbeat waits for
-    one message each turn, half a millisecond, and not for one of each line. Who is alone waits for nothing.
+    One message is allowed per event-loop iteration. A heartbeat is therefore delayed by one message (half a
+    millisecond) per iteration, not by one for each connection. Without contention this returns immediately.
     """
     turns = _TURNS.get()
     if turns is None:
@@ -41,32 +41,32 @@ async def bulk_turn() -> None:
 
 
 def _turn() -> int:
-    """With another clock than a node's it seems to be always the same one."""
+    """Return the number of the current event-loop iteration, or always -1 if the clock is not a `NodeClock`."""
     clock = trio.lowlevel.current_clock()
     return clock.turns if isinstance(clock, NodeClock) else -1
 
 
 class Rooms:
-    """Memory that need not be cleared before each message."""
+    """A pool of reusable buffers, which avoids allocating and zeroing memory for each large message."""
 
     def __init__(self) -> None:
         self._free: list[memoryview] = []
 
     def take(self, size_bytes: int) -> memoryview:
-        """So much, with anything in it."""
+        """Return an uninitialized buffer of this size."""
         while self._free:
             if len(room := self._free.pop()) >= size_bytes:
                 return room[:size_bytes]
         return memoryview(unfilled(size_bytes + -size_bytes % ROOM_STEP_BYTES))[:size_bytes]
 
     def give_back(self, room: memoryview) -> None:
-        """What `take` gave, and nobody looks at any more. Who fails need not."""
+        """Release a buffer from `take` that is no longer in use. Error paths may skip this."""
         if len(self._free) < ROOMS_MAX:
             self._free.append(memoryview(room.obj))
 
 
 def shared_rooms() -> Rooms:
-    """Those of this loop; they go with the last who holds them."""
+    """Return this event loop's buffer pool, which is freed when its last user drops it."""
     known = _ROOMS.get()
     rooms = None if known is None else known()
     if rooms is None:

@@ -1,8 +1,8 @@
-"""Two live starts of one node, seen by a peer that has a link to each: which of them may stay.
+"""Decides which process keeps its link when two processes connect with the same node identity.
 
-A node that was started anew dials while its old link has not been noticed to be dead, and that is the usual case: so
-the older start is asked for a sign of life, and only one that answers after the other came is a twin. Of two that live,
-the one that the ledger names stays; of two that it does not name, every peer chooses the same.
+Usually the node has just restarted, and its old link is not yet known to be dead. The older process is therefore
+pinged, and the node counts as cloned only if it still responds. Then the process whose boot is recorded in the cluster
+state wins. If neither is recorded, every peer picks the lower boot nonce.
 """
 
 from __future__ import annotations
@@ -11,22 +11,24 @@ from mesh.link.close_reason import Reason
 from mesh.link.hello import Hello
 
 PROOF_S = 1.0
-"""For one round trip to a process that is said to live; a paused one counts as gone, and hears of it by the ledger."""
+"""The timeout of a ping that checks whether the process behind an old link is alive. A paused process counts as
+dead, and learns of its replacement from the cluster state.
+"""
 
 ANY_START = b"any"
-"""Stands for the named start of a hosted node, whose starts overlap during a redeploy: the newer link always wins."""
+"""A wildcard boot nonce for hosted nodes, whose processes overlap during a redeploy. The newer link always wins."""
 
 
 def same_start(one: Hello, other: Hello) -> bool:
-    """Whether both are of one start of the node."""
+    """Return whether two hello messages come from the same boot of a node."""
     return (one.boot_counter, one.boot_nonce) == (other.boot_counter, other.boot_nonce)
 
 
 def older_stays(old: Hello, new: Hello, named_nonce: bytes) -> bool:
-    """Which of two starts that both live may stay: True for the one that was linked first.
+    """Return whether, of two live processes with the same node identity, the one that connected first keeps its link.
 
     Args:
-        named_nonce: Of the start that the ledger names, as far as this node has applied it.
+        named_nonce: The node's boot nonce in the local copy of the cluster state.
     """
     if named_nonce in (new.boot_nonce, ANY_START):
         return False
@@ -34,5 +36,5 @@ def older_stays(old: Hello, new: Hello, named_nonce: bytes) -> bool:
 
 
 def why_not(stays: Hello, named_nonce: bytes) -> Reason:
-    """What the start that may not stay is told."""
+    """Return the close reason to send to the rejected one of two processes with the same node identity."""
     return Reason.REPLACED if stays.boot_nonce == named_nonce else Reason.TWIN

@@ -1,10 +1,10 @@
-"""The last thing that a node says to a peer whose link it closes for good: why.
+"""The close reason that a node sends to a peer that it rejects permanently.
 
-Whoever was removed while it was away, or whose links were closed before it read the entry, would never hear of it: no
-link is opened to it any more. So a node that shows the key of a removed member, which only its holder can, is told so,
-and nothing else: no hello, no fact of the mesh. A stranger, whose key was never a member's, is told nothing at all.
+A node that was removed while offline, or disconnected before it read that log entry, could not otherwise learn of its
+removal. So a peer that proves it holds a removed member's key gets the close reason, but no hello or other information
+about the mesh. A peer whose key never belonged to a member gets nothing.
 
-What a peer says here is its word, not the ledger's; what to make of it is `daemon.cluster.eviction`'s business.
+A close reason is one peer's claim, not a committed fact. `daemon.cluster.eviction` decides how to act on it.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ WORDS = Codec(Limits(total_bytes_max=LAST_WORD_BYTES_MAX, text_bytes_max=32, byt
 
 
 class Reason(Enum):
-    REMOVED = "removed"  # the ledger has removed the node that has this key
-    TWIN = "twin"  # another start of this node answers; the ledger names neither, and the other one stays
-    REPLACED = "replaced"  # another start of this node answers, and the ledger names it
+    REMOVED = "removed"  # the node with this key was removed from the cluster state
+    TWIN = "twin"  # another live process has this identity and wins the tie; the cluster state records neither
+    REPLACED = "replaced"  # another live process has this identity, and the cluster state records its boot
 
 
 EXPLANATIONS = {
@@ -36,12 +36,12 @@ EXPLANATIONS = {
 @dataclass(frozen=True, slots=True)
 class LastWord:
     reason: Reason
-    epoch: int  # of the ledger that the sender goes by
-    index: int  # how far it has applied it
+    epoch: int  # the epoch of the sender's cluster state
+    index: int  # the sender's applied log index
 
 
 class Dismissed(RefusedError):
-    """The peer has closed the link for good, and said why."""
+    """The peer has permanently rejected this node and sent a close reason."""
 
     def __init__(self, word: LastWord) -> None:
         super().__init__("the peer rejected this node", why=EXPLANATIONS[word.reason], code="link.dismissed")
@@ -49,15 +49,15 @@ class Dismissed(RefusedError):
 
 
 def last_word_frame(word: LastWord) -> bytes:
-    """The frame that says it."""
+    """Encode a close reason as a frame."""
     return encode_frame(FrameKind.LAST_WORD, WORDS.encode(word))
 
 
 def read_last_word(payload: bytes) -> LastWord:
-    """What a peer said last.
+    """Decode the close reason that a peer sent.
 
     Raises:
-        ProtocolError: It is not that.
-        UpgradeNeeded: A later version's.
+        ProtocolError: The payload is malformed.
+        UpgradeNeeded: The payload comes from a newer version.
     """
     return WORDS.decode(payload, LastWord)

@@ -1,8 +1,8 @@
-"""How many small frames a member may send that is not trusted: a bucket that fills with time.
+"""A token-bucket rate limit on small frames from untrusted nodes.
 
-A frame costs the same whatever its size, and windows count bytes alone: one read of empty frames would hold up the
-loop for a third of a heartbeat, and the next read again. A guest only answers, and never has more than some hundred
-questions to answer at once.
+Each frame has a fixed CPU cost, but flow control counts only bytes. Without this limit, every read full of empty frames
+would block the event loop for a third of a heartbeat interval. An honest untrusted node only sends responses, and has
+at most a few hundred outstanding.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ A_SECOND_MAX = 10_000
 
 
 class FrameRate:
-    """Of one link."""
+    """The token bucket that limits the rate of small frames on one link."""
 
     def __init__(self, now: float) -> None:
         self._left = float(AT_ONCE_MAX)
         self._at = now
 
     def take(self, now: float, size_bytes: int) -> None:
-        """A frame has come; raises ProtocolError if it is one too many."""
+        """Count a received frame, and raise ProtocolError if it exceeds the rate limit."""
         if size_bytes >= SMALL_BYTES:
             return
         self._left = min(AT_ONCE_MAX, self._left + (now - self._at) * A_SECOND_MAX) - 1

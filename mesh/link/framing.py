@@ -1,21 +1,21 @@
-"""Frames: what a link's byte stream is cut into.
+"""The frame format of a link, the multiplexed connection between two nodes.
 
     kind, 1 byte | flags, 1 byte | stream, 4 bytes | length of payload, 2 bytes | payload
 
-A frame with its header fits into one TLS record (16 KiB), so that whatever is urgent waits for one record at most.
+A frame with its header fits into one TLS record (16 KiB), so an urgent frame waits for at most one record.
 
-    HELLO    the first frame of each side: who I am, how far my ledger is (`mesh.link.link`)
-    OPEN     a new stream; flags: lane; payload: its header, meaning nothing to the mux
-    DATA     flags: lane; MORE: the message goes on in the next frame; END: nothing follows from this side
-    RESET    the stream is over for both sides at once; payload: 1 byte of reason
-    WINDOW   payload: 4 bytes of credit; stream 0: for the link, flags: lane
-    NOTICE   flags: lane and MORE; a message that belongs to no stream and gets no answer
-    PING     payload: 8 bytes that PONG returns
-    PONG
-    GOAWAY   I open no more streams here; the link closes when the last has ended
-    LAST_WORD  why I close the link for good (`mesh.link.close_reason`)
+    HELLO      each side's first frame: its identity and applied log index (`mesh.link.hello`)
+    OPEN       opens a stream; flags: priority; payload: a header that is opaque to the multiplexer
+    DATA       flags: priority, MORE (the message continues in the next frame), END (the sender has finished)
+    RESET      aborts a stream in both directions; payload: a 1-byte reason
+    WINDOW     payload: 4 bytes of flow-control credit; on stream 0 it applies to the priority in the flags
+    NOTICE     a one-way message outside any stream; flags: priority and MORE
+    PING       payload: 8 bytes
+    PONG       echoes the payload of a PING
+    GOAWAY     the sender opens no more streams; the link closes after the last one ends
+    LAST_WORD  the reason for rejecting the peer permanently (`mesh.link.close_reason`)
 
-Source: the frame types of HTTP/2 (RFC 9113 section 6), without what both ends here do not need.
+Source: the frame types of HTTP/2 (RFC 9113 section 6), without the ones that are not needed here.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ _LANES = frozenset({0, 1, 2})
 _LANES_MORE = _LANES | {lane | MORE for lane in _LANES}
 _STREAM_MAX = 2**32 - 1
 
-# What each kind may carry: (its flags, payload at least, payload at most, stream at least, stream at most).
+# For each kind: (allowed flags, minimum payload, maximum payload, lowest stream id, highest stream id).
 _SHAPE: dict[int, tuple[frozenset[int], int, int, int, int]] = {
     FrameKind.HELLO: (_NO_FLAGS, 1, HELLO_BYTES_MAX, 0, 0),
     FrameKind.OPEN: (_LANES, 0, OPEN_BYTES_MAX, 1, _STREAM_MAX),
@@ -77,7 +77,7 @@ _UNKNOWN: tuple[frozenset[int], int, int, int, int] = (frozenset(), 0, 0, 0, 0)
 
 
 class Frame(NamedTuple):
-    """A tuple: one is made for every frame that arrives, by `tuple.__new__`, which is no call of Python's."""
+    """A decoded frame. It is a tuple so that `tuple.__new__` can create it without a Python-level call."""
 
     kind: int
     flags: int
@@ -86,25 +86,24 @@ class Frame(NamedTuple):
 
 
 def encode_frame(kind: int, payload: bytes | memoryview = b"", *, stream: int = 0, flags: int = 0) -> bytes:
-    """One frame, ready to be sent."""
     return _HEADER.pack(kind, flags, stream, len(payload)) + payload
 
 
 class FrameDecoder:
-    """Bytes in, frames out; never holds more than one incomplete frame.
+    """Splits a byte stream into frames, buffering at most one incomplete frame.
 
-    A header is judged as soon as it is whole, before the payload is waited for: an unknown kind, a flag or a length
-    that its kind does not allow ends the link, since nothing after it could be read rightly.
+    Each header is validated before its payload is awaited. An invalid kind, flag or length closes the link, because the
+    bytes after it cannot be parsed reliably.
     """
 
     def __init__(self) -> None:
         self._pending = b""
 
     def feed(self, received: bytes) -> Iterator[Frame]:
-        """Every frame that these bytes complete.
+        """Add received bytes and yield each frame that they complete.
 
         Raises:
-            ProtocolError: The bytes are no frames. The decoder must not be used any further.
+            ProtocolError: A frame is invalid. The decoder must not be used again.
         """
         if self._pending:
             received = self._pending + received
@@ -124,7 +123,7 @@ class FrameDecoder:
             self._pending = received[position:]
 
     def remainder(self) -> bytes:
-        """What was fed and is no whole frame yet."""
+        """Return the buffered bytes of the incomplete frame."""
         return self._pending
 
 

@@ -1,6 +1,6 @@
-"""The first thing that both ends of a link say: who, of which mesh and epoch, how far, in which life.
+"""The first message from each end of a link: the sender's node id, mesh, epoch, applied log index and boot.
 
-It is sent once the peer's certificate has been found in the trust store, so a stranger never sees one.
+It is sent only after the peer's certificate is found in the trust store, so non-members never see it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _RECEIVE_BYTES = 32 * 1024
 @LINK.message("link.hello")
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """A node at the moment it opens a link. Whose ledger index is lower catches up before it serves the other."""
+    """A node's description of itself when a link opens. The end with the lower log index catches up before serving."""
 
     mesh_id: MeshId
     node_id: NodeId
@@ -42,7 +42,7 @@ FOREIGN = "link.foreign"
 
 @dataclass(slots=True)
 class Greeted:
-    """What the exchange of hellos leaves behind: the peer's hello, and its frames that came with it."""
+    """The result of the hello exchange: the peer's hello, the frame decoder, and the frames that arrived with it."""
 
     hello: Hello
     decoder: FrameDecoder
@@ -50,18 +50,18 @@ class Greeted:
 
 
 async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Greeted:
-    """Send ours, await theirs; the caller's cancel scope is the limit.
+    """Send this node's hello and wait for the peer's. The caller sets the timeout.
 
     Args:
-        tls: After its handshake, the peer's certificate found in the trust store.
-        own: Our hello.
-        expected: Whose certificate the peer showed.
+        tls: An established TLS stream whose peer certificate is in the trust store.
+        own: This node's hello.
+        expected: The node that owns the peer's certificate.
 
     Raises:
-        Dismissed: The peer knows us, and has closed the link for good.
-        RefusedError: The peer does not know us (`STRANGER`), or belongs to another mesh (`link.foreign`).
+        Dismissed: The peer knows this node and has rejected it permanently.
+        RefusedError: The peer does not know this node (`STRANGER`), or belongs to another mesh (`link.foreign`).
         UnreachableError: The connection ended.
-        ProtocolError: What came was no hello, or another node's.
+        ProtocolError: The first frame is not a valid hello, or names another node.
     """
     decoder = FrameDecoder()
     frames: list[Frame] = []

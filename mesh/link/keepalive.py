@@ -1,4 +1,4 @@
-"""Is the peer still there, and how far away: a machine that pings when it is silent and measures the round trip."""
+"""A state machine that pings a silent peer, detects a dead link and measures the round-trip time."""
 
 from __future__ import annotations
 
@@ -9,17 +9,20 @@ from mesh.link.mux_events import ANSWERING_S, MuxConfig
 from mesh.machine import BEAT_S, on_beat
 
 ANSWER_S = 0.5
-"""Allowed for a pong beyond the round trip, because this node may have stalled with the answer unread."""
+"""The time allowed for a pong beyond the round trip, because this node may have stalled with the pong unread."""
 
 ALLOWANCE_S_MAX = 1.5
 
 SECOND = 1.25
-"""How much more patient than the first the second side is."""
+"""The accepting side of a link waits this many times as long as the dialling side before it pings."""
 
 TRIPS = 3
-"""So many were measured last, and the shortest counts. A ping that waited out a cut, a pause of the peer, or the start
-of both says nothing of the way; and what it is taken for decides how long voters wait for a leader.
-Source: the windowed minimum of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016)."""
+"""The round-trip time is the minimum of this many recent samples.
+
+The minimum ignores pings delayed by a partition, a paused peer or startup, which would inflate the election timeout.
+
+Source: the windowed minimum of BBR (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016).
+"""
 
 UNANSWERED_MAX = 4
 """The number of pings whose pongs are still accepted. A pong may be late, or never come: a peer answers only the last
@@ -27,15 +30,14 @@ of the pings that arrive together, and `Link.prove` sends pings of its own."""
 
 
 class KeepAlive:
-    """The time of one link.
+    """The keepalive timers and round-trip estimate of one link.
 
-    Whoever takes a frame sets `last_heard`: whatever it was, the peer lives. `answered` is told of pongs.
+    The owner sets `last_heard` for every received frame, and calls `answered` for every pong.
 
     Args:
         config: The intervals.
-        now: Seconds on the machine's clock.
-        first: Whether this side asks first. The other hears that, and asks only if it does not: were both equally
-            patient, both would ask each time.
+        now: The monotonic time in seconds.
+        first: Whether this side pings first. The other side waits longer, so that normally only one side pings.
     """
 
     def __init__(self, config: MuxConfig, now: float, *, first: bool) -> None:
@@ -49,7 +51,7 @@ class KeepAlive:
         self.rtt_s = inf
 
     def answered(self, now: float, payload: bytes) -> None:
-        """A pong arrived; one that nobody asked for is passed over."""
+        """Record a pong and update the round-trip time. An unsolicited pong is ignored."""
         asked_at = dict(self._unanswered).get(payload)
         if asked_at is None:
             return
@@ -60,7 +62,7 @@ class KeepAlive:
         self.rtt_s = min(self._trips_s)
 
     def tick(self, now: float) -> bytes | None:
-        """The payload of a ping to be sent now, or None."""
+        """Return the payload of a ping if one is due, otherwise None."""
         if now - self.next_deadline() > self._config.overslept_s:
             self.last_heard = max(self.last_heard, now - self._patience_s)
             self._unanswered.clear()
@@ -72,7 +74,7 @@ class KeepAlive:
         return payload
 
     def is_dead(self, now: float) -> bool:
-        """Silent for too long; ask after `tick`, which knows whether it was us who slept."""
+        """Return whether the peer has been silent too long. Call `tick` first, which discounts a local stall."""
         return now >= self._dead_at()
 
     def allowance_s(self) -> float:
@@ -80,13 +82,13 @@ class KeepAlive:
         return min(ALLOWANCE_S_MAX, 2 * self.rtt_s)
 
     def doubtful_at(self) -> float:
-        """When its silence begins to mean something: it was asked, and had time to answer."""
+        """Return the time at which the outstanding ping becomes overdue, or `inf` if there is none."""
         if not self._is_waiting():
             return inf
         return max(self.last_heard + ANSWERING_S, self._unanswered[-1][1] + ANSWER_S + self.allowance_s())
 
     def next_deadline(self) -> float:
-        """When `tick` has something to do."""
+        """Return the time at which `tick` must be called next."""
         return self._dead_at() if self._is_waiting() else min(self._dead_at(), self._ask_at())
 
     def _is_waiting(self) -> bool:
@@ -102,4 +104,4 @@ class KeepAlive:
             return on_beat(min(self.last_heard + self._patience_s, asked_at + self._config.measure_every_s))
         every_s = BEAT_S if 0 < len(self._trips_s) < TRIPS else self._config.measure_every_s
         due = min(self.last_heard + self._patience_s, self._last_measured + every_s)
-        return due if self.rtt_s == inf else on_beat(due)  # how far a new peer is, is asked at once
+        return due if self.rtt_s == inf else on_beat(due)  # measure a new peer's round trip immediately

@@ -1,8 +1,8 @@
-"""One link: a mux over a TLS stream, driven by three tasks.
+"""A link: the multiplexed TLS connection to one peer, driven by three tasks.
 
-The reader feeds what arrives to the mux and hands its events out; the writer takes a little from the mux at a time,
-so that what is urgent goes ahead of all that was not taken; the third task keeps the mux's time, because the writer
-may be stuck behind a peer that does not read, which is just when time matters.
+The reader feeds received frames to the multiplexer and dispatches its events. The writer takes only a little output at
+a time, so that urgent frames can overtake the rest. A third task runs the timers, because the writer may be blocked by
+a peer that does not read, which is exactly when timeouts matter.
 """
 
 from __future__ import annotations
@@ -49,12 +49,13 @@ from mesh.transports.kinds import Transport
 from mesh.transports.stream import Stream
 
 WRITE_BYTES = 32 * 1024
-"""Taken from the mux at a time: what becomes urgent waits for this and what the kernel holds (`NOTSENT_LOWAT`)."""
+"""The bytes per write. An urgent frame waits for at most this much plus the kernel's unsent data (`NOTSENT_LOWAT`)."""
 
 _CLOSE_S = 1.0
-_PROBE = encode_frame(FrameKind.PONG, bytes(8))  # one that nobody has asked for is passed over
+_PROBE = encode_frame(FrameKind.PONG, bytes(8))  # the peer ignores an unsolicited pong
 
-# Calls of ours at once on a link; together half of the mux's streams. Each lane has its own, or bulk would take all.
+# The most concurrent outgoing calls on a link, in total half of the stream limit. Each priority has its own quota, so
+# that bulk calls cannot starve the others.
 STREAMS_OF_LANE = {Lane.CONSENSUS: 32, Lane.CONTROL: 96, Lane.BULK: 512}
 
 
@@ -68,53 +69,53 @@ class LinkOver:
 
 
 def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
-    """To be of a newer version is no fault."""
+    """Convert an error in the peer's input to a `LinkOver`. A peer with a newer version is not counted as faulty."""
     return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
 
 
 class LinkUser(Protocol):
-    """Who answers what the peer asks on a link."""
+    """The callbacks through which a link delivers the peer's requests and its own state changes."""
 
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
-        """Answer a stream that the peer opened; cancelled when the link ends."""
+        """Serve a stream that the peer opened. Cancelled when the link ends."""
 
     def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
-        """Handle a notice at once."""
+        """Handle a one-way message without blocking."""
 
     def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
-        """Answer a short call by its link's `questions`, now or later."""
+        """Handle a single-frame unary call, and respond through `questions` now or later."""
 
     def take_last_word(self, link: Link, word: LastWord) -> None:
-        """The peer has said why it closes the link."""
+        """Handle the close reason with which the peer rejected this node."""
 
     def link_retired(self, link: Link) -> None:
-        """The peer opens no more streams here, and we must not either."""
+        """Handle the peer's GOAWAY, after which neither side may open streams on this link."""
 
     def link_silent(self, link: Link) -> None:
-        """The peer was asked, and has not answered; told again for as long as that lasts."""
+        """Handle an overdue ping. Called repeatedly while the peer stays silent."""
 
 
 class Link:
-    """One authenticated connection to one member, from the exchange of hellos to its end.
+    """An authenticated, multiplexed connection to one member, created after the hello exchange.
 
     Args:
-        stream: The TLS stream, after its handshake.
-        certificate: What the peer showed, found in the trust store.
-        greeted: What the exchange of hellos left.
+        stream: The established TLS stream.
+        certificate: The peer's certificate, which is in the trust store.
+        greeted: The result of the hello exchange.
         dialled: Whether this side opened the connection.
-        batch: Around what each read brings; the same for all links of a node.
+        batch: Defers sending until all events of one read are handled. All links of a node share it.
     """
 
     def __init__(
         self, stream: Stream, *, certificate: bytes, greeted: Greeted, dialled: bool, config: MuxConfig, batch: Batch
     ) -> None:
         self.hello: Hello = greeted.hello
-        self._peer = Caller(self.hello.node_id, inf)  # as those who take its notices know it
+        self._peer = Caller(self.hello.node_id, inf)  # passed to the handlers of one-way messages
         self.certificate = certificate
         self.dialled = dialled
         self.transport = Transport.TCP
         self.via = ""  # the relay's node id, the address that was dialled, or the host that the connection came from
-        self.frame_rate: FrameRate | None = None  # of a peer that is not trusted
+        self.frame_rate: FrameRate | None = None  # set only for an untrusted peer
         self._now = reader()
         self.opened_at = self._now()
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
@@ -128,25 +129,25 @@ class Link:
         self._streams: dict[int, MuxStream] = {}
         self.questions = Questions(self)
         self.lines = Lines(self)
-        self.lines_served = 0  # that the peer has opened
+        self.lines_served = 0  # the number of bulk connections that the peer has open
         self._woken = trio.Event()
-        self._parked = False  # the writer waits to be woken, and has not been
-        self._is_due = False  # something waits for the end of the batch to be sent
-        self._owes = False  # to the stream: the rest of what it took at once
+        self._parked = False  # the writer task is idle and has not been woken
+        self._is_due = False  # a flush is scheduled for the end of the batch
+        self._owes = False  # `try_send` left bytes in the stream that the writer must flush
         self._scope = trio.CancelScope()
         self._over: LinkOver | None = None
-        self._user: LinkUser  # while it runs
+        self._user: LinkUser  # set by `run`
         self._nursery: trio.Nursery | None = None
         self._closing = False
-        self._last_word = b""  # ours: the last frame of the link
-        self._pings: list[bytes] = []  # pings of `prove` that have not left yet
+        self._last_word = b""  # the close reason to send as the last frame
+        self._pings: list[bytes] = []  # unsent pings of `prove`
         self._proofs: dict[bytes, trio.Event] = {}
         self._tail = TailProbe()
-        self._tail_sleep: Sleep | None = None  # of a fourth task, from the first lost packet on
+        self._tail_sleep: Sleep | None = None  # the timer of the tail-probe task, which starts at the first packet loss
 
     @property
     def open(self) -> bool:
-        """Whether calls may be made on it."""
+        """Whether the link accepts new calls."""
         return self._over is None and not self.mux.retiring
 
     def is_silent(self) -> bool:
@@ -154,7 +155,7 @@ class Link:
         return self._now() >= self.mux.time.doubtful_at()
 
     async def run(self, user: LinkUser) -> LinkOver:
-        """Carry the link until it ends. Errors of handlers that are not ours to judge go on to the caller."""
+        """Run the link until it ends, and return why. Unexpected exceptions of handlers propagate."""
         self._user = user
         try:
             with self._scope:
@@ -170,8 +171,8 @@ class Link:
         return self._over
 
     async def acquire(self, lane: Lane) -> None:
-        """Wait for the right to have one more call on this lane; `release` gives it back."""
-        await trio.lowlevel.checkpoint_if_cancelled()  # whoever is cancelled sends nothing
+        """Wait for a free call slot at this priority. `release` frees the slot."""
+        await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller must send nothing
         try:
             self._slots[lane].acquire_nowait()
         except trio.WouldBlock:
@@ -181,7 +182,7 @@ class Link:
         self._slots[lane].release()
 
     def open_stream(self, lane: Lane, header: bytes) -> MuxStream:
-        """A new stream of ours. The link has to be `open`."""
+        """Open an outgoing stream. The link must be `open`."""
         number = self.mux.open_stream(lane, header)
         stream = MuxStream(self, number, lane, header)
         self._streams[number] = stream
@@ -189,11 +190,11 @@ class Link:
         return stream
 
     def notify(self, lane: Lane, payload: bytes) -> bool:
-        """Queue a notice; False when the link is ending or the lane's queue is full."""
+        """Send or queue a one-way message. Return False if the link is closing or the priority's queue is full."""
         if self._over is not None or self.mux.retiring:
             return False
         if self._parked and not self._is_due and len(payload) <= PAYLOAD_BYTES_MAX:
-            # Nothing waits that it could overtake: a heartbeat needs neither a queue nor two turns of the loop.
+            # Nothing is queued ahead, so send directly. This saves a heartbeat two event-loop iterations.
             if not self._stream.try_send(encode_frame(FrameKind.NOTICE, payload, flags=lane)):
                 self._owe()
             elif self._tail.is_lossy:
@@ -205,19 +206,19 @@ class Link:
         return True
 
     def close(self, why: str) -> None:
-        """End it at once; streams break, handlers are cancelled."""
+        """Close the link immediately, failing its streams and cancelling its handlers."""
         self._end(LinkOver(by_kernel=False, why=why))
 
     def dismiss(self, frame: bytes, why: str) -> None:
-        """`close`, with a last frame that says why (`mesh.link.close_reason`), if the peer still takes it."""
+        """Close the link, and try to send a close reason (`mesh.link.close_reason`) as the last frame."""
         if self._over is None:
             self._last_word = frame
         self.close(why)
 
     async def prove(self, within_s: float) -> bool:
-        """Whether the peer's process answers now; what it sent before the question proves nothing.
+        """Ping the peer and return whether it responds. Frames that it sent before the ping do not count.
 
-        The time allowed is `within_s` plus the link's own round trips.
+        The timeout is `within_s` plus an allowance for the link's round-trip time.
         """
         if self._over is not None:
             return False
@@ -233,31 +234,31 @@ class Link:
         return answered.is_set() and self._over is None
 
     def retire(self) -> None:
-        """Let running calls finish and then close; for a link that another has replaced."""
+        """Drain a link that another has replaced: let running calls finish, then close it."""
         self.mux.retire()
         self._hand_out()
         self.wake()
 
     def spawn(self, run: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
-        """Run a task that ends with the link at the latest."""
+        """Start a task that is cancelled when the link ends."""
         if self._nursery is None:
             raise AssertionError("frames are read only while the link runs")
         self._nursery.start_soon(run, *arguments)
 
     def wake(self) -> None:
-        """Something waits to be sent."""
+        """Schedule sending of the queued frames."""
         if self._batch.later(self._answer):
             self._is_due = True
         else:
             self._rouse()
 
     def _rouse(self) -> None:
-        """Have the writer look at the mux again."""
+        """Wake the writer task."""
         self._parked = False
         self._woken.set()
 
     def forget(self, number: int) -> None:
-        """The stream's user has done with it."""
+        """Stop delivering events to a closed stream."""
         self._streams.pop(number, None)
 
     def statistics(self) -> MuxStatistics:
@@ -287,7 +288,7 @@ class Link:
                 self._take_frame(now, frame)
                 are_notices = False
         self._hand_out()
-        if not are_notices:  # others the mux may answer by itself
+        if not are_notices:  # other frames may make the mux queue a reply, such as a pong
             self._answer()
 
     def _take_frame(self, now: float, frame: Frame) -> None:
@@ -304,7 +305,7 @@ class Link:
             while True:
                 self._woken = trio.Event()
                 if self.mux.retiring:
-                    self._hand_out()  # the end of a call may be the last one's
+                    self._hand_out()  # the last call may just have ended
                 frames = self.mux.take_frames(WRITE_BYTES)
                 if self._pings:
                     frames += b"".join(encode_frame(FrameKind.PING, ping) for ping in self._pings)
@@ -322,15 +323,15 @@ class Link:
                     self._parked = True
                     await self._woken.wait()
         except trio.BrokenResourceError:
-            # The peer has closed its end. What it sent before, answers perhaps, is still to be read: the reader
-            # meets the end of it and says so; were it never to, the silence would.
+            # The peer has closed its end, but its last responses may be unread. The reader ends the link at EOF, or
+            # else the keepalive timeout does.
             return
 
     def _answer(self) -> None:
-        """Send what waits, as far as that takes no waiting."""
+        """Send queued frames without blocking, and leave any remainder to the writer task."""
         self._is_due = False
         if self._over is not None or not self._parked:
-            return  # a writer that is not parked looks at the mux before it is
+            return  # an active writer checks the mux again before it goes idle
         if frames := self.mux.take_frames(WRITE_BYTES):
             if not self._stream.try_send(frames):
                 self._owe()
@@ -341,7 +342,7 @@ class Link:
             self._rouse()
 
     def _owe(self) -> None:
-        """What was sent in a parked writer's place did not leave whole: the rest is the writer's."""
+        """Wake the writer task to flush the remainder of a partial `try_send`."""
         self._owes = True
         self._rouse()
 
@@ -359,7 +360,7 @@ class Link:
     async def _keep_time(self) -> None:
         sleep = Sleep(patient=True)
         while True:
-            # A pong brings the next ping nearer while this waits, hence never longer than one interval.
+            # Sleep for at most one interval, because a pong may move the next ping earlier in the meantime.
             now = trio.current_time()
             later = on_beat(now + self._keepalive_s)
             doubtful_at = self.mux.time.doubtful_at()
@@ -382,7 +383,7 @@ class Link:
         while (mux.events or mux.retiring) and (events := mux.take_events()):
             with self._batch:
                 if len(events) > 1:
-                    self.wake()  # so what is answered at once leaves together
+                    self.wake()  # so that immediate responses share one write
                 try:
                     for event in events:
                         if not isinstance(event, NoticeReceived):
@@ -391,7 +392,7 @@ class Link:
                             self._user.take_notice(self._peer, event.lane, event.payload)
                         elif (question := self.questions.take(event.lane, event.payload)) is not None:
                             self._user.take_question(self._peer, self.questions, question)
-                except (ProtocolError, UpgradeNeeded) as error:  # whichever task met it, and for whatever link's sake
+                except (ProtocolError, UpgradeNeeded) as error:  # end this link, even in another link's task
                     self._end(_refused(error))
 
     def _hand_on(self, event: MuxEvent) -> None:
@@ -429,7 +430,7 @@ class Link:
         if self._over is None:
             self._over = over
             for proof in self._proofs.values():
-                proof.set()  # nobody has to wait for an answer any more
+                proof.set()  # wake the callers of `prove`
             self._scope.cancel()
 
     async def _clean_up(self) -> None:

@@ -1,4 +1,4 @@
-"""A stream of a link, as its user sees it: whole messages or raw bytes, both ways, until one side has done with it."""
+"""The async interface to a link's bidirectional streams, which carry whole messages or raw bytes."""
 
 from __future__ import annotations
 
@@ -13,36 +13,36 @@ from mesh.link.mux_events import MESSAGE_BYTES_MAX, ResetReason, StreamData
 from mesh.link.priorities import Lane
 
 STREAM_QUEUE_BYTES = 128 * 1024
-"""A sender of many messages waits while more than this is queued on its stream."""
+"""A sender blocks while more than this many bytes are queued on its stream."""
 
 SPARING_QUEUE_BYTES = 0
-"""The same for a stream that carries a link: one piece at a time, or what is urgent there waits behind all of it."""
+"""The queue limit of a stream that carries a relayed link: one write at a time, so that urgent frames wait little."""
 
 ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
-"""Incomplete messages that a link may hold together, over all its streams."""
+"""The most bytes of partially received messages that a link may hold, over all its streams."""
 
 LONG_BYTES = 256 * 1024
 
 
 class LongCalls:
-    """Places for the calls of one end whose request or answer is longer than that; further ones wait.
+    """Limits a link's concurrent outgoing calls that have a large request or response. Further calls wait.
 
-    An end holds the answers to its own and the requests of the other's, fourteen MiB, and has room for short ones
-    still. Each kind waits for its like alone: the way out may be idle while the way in is full.
+    Each end then buffers at most 14 MiB of them, which leaves room for small messages under `ASSEMBLED_BYTES_MAX`.
+    Requests and responses have separate limits, because one direction may be idle while the other is saturated.
     """
 
     def __init__(self) -> None:
         self._answers, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
 
     def place_for(self, lane: Lane, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
-        """What such a call has to hold; None for a short one."""
+        """Return the semaphore that a call of this size and priority must hold, or None for a small call."""
         if request_bytes > LONG_BYTES:
             return self._bulk if lane is Lane.BULK else self._urgent
         return self._answers if answers_at_length else None
 
 
 class StreamBroken(trio.BrokenResourceError):
-    """The stream ended before its time: reset by the peer for a reason, or gone with its link (reason None)."""
+    """The stream ended early: it was reset with a `reason`, or its link closed and `reason` is None."""
 
     def __init__(self, reason: int | None, why: str) -> None:
         super().__init__(why)
@@ -51,7 +51,7 @@ class StreamBroken(trio.BrokenResourceError):
 
 
 class MuxStream:
-    """One stream of a link. Messages or raw bytes; one reader and one writer at a time."""
+    """One multiplexed stream of a link, for messages or raw bytes. It allows one reader and one writer at a time."""
 
     def __init__(self, link: Carrier, number: int, lane: Lane, header: bytes) -> None:
         self._link = link
@@ -67,20 +67,20 @@ class MuxStream:
         self._readable = trio.lowlevel.ParkingLot()
         self._writable = trio.lowlevel.ParkingLot()
         self.on_broken: Callable[[], None] | None = None  # called once, when the stream breaks
-        self.on_closed: Callable[[], None] | None = None  # called once, when its user has done with it
+        self.on_closed: Callable[[], None] | None = None  # called once, when the stream is closed locally
 
     async def send(self, payload: bytes, *, end: bool = False) -> None:
-        """Queue one message, after waiting until little is queued before it."""
+        """Queue one message, first waiting while the stream's send queue is over its limit."""
         await self._wait_writable()
         self._link.mux.send(self._number, payload, end=end)
         self._end_sent = end
         self._link.wake()
 
     async def receive(self, bytes_max: int) -> bytes | None:
-        """The next whole message; None when the peer has ended.
+        """Return the next complete message, or None at the end of the stream.
 
         Raises:
-            StreamBroken: There will be none; with the reason LIMIT when it was larger than `bytes_max`.
+            StreamBroken: The stream was reset or its link closed. The reason is LIMIT for a message over `bytes_max`.
         """
         parts: list[bytes] = []
         size = 0
@@ -107,7 +107,7 @@ class MuxStream:
             self._link.assembled_bytes -= size
 
     async def receive_some(self, bytes_max: int) -> bytes:
-        """Raw bytes, message boundaries ignored; b"" when the peer has ended."""
+        """Return up to `bytes_max` bytes, ignoring message boundaries, or b"" at the end of the stream."""
         while True:
             piece = await self._next_piece(bytes_max)
             if piece is None:
@@ -116,21 +116,21 @@ class MuxStream:
                 return piece[0]
 
     def end(self) -> None:
-        """Nothing more follows from this side; the other may go on."""
+        """Close the sending direction. The peer may continue to send."""
         if not self._end_sent and not self._closed and self._broken is None:
             self._end_sent = True
             self._link.mux.send(self._number, b"", end=True)
             self._link.wake()
 
     def reset(self, reason: ResetReason) -> None:
-        """End both ways at once. Does nothing to a stream that has ended already."""
+        """Abort the stream in both directions, unless it is already closed."""
         if not self._closed:
             self._close()
             self._link.mux.reset(self._number, reason)
             self._link.wake()
 
     def close(self) -> None:
-        """Have done with the stream: what was sent still leaves, what still arrives is dropped."""
+        """Close the stream. Queued data is still sent, and further incoming data is discarded."""
         if self._closed:
             return
         self._close()
@@ -139,17 +139,17 @@ class MuxStream:
             self._link.wake()
 
     def spare(self) -> None:
-        """Keep as little as possible waiting here, to be sent or read: it carries what has an order of its own."""
+        """Minimize buffering in both directions, because the stream carries a relayed link with its own priorities."""
         self._queue_bytes = SPARING_QUEUE_BYTES
         self._link.mux.spare(self._number)
 
     def was_sent(self) -> bool:
-        """Whether the peer may have seen anything of it."""
+        """Return whether any frame of this stream may have reached the peer."""
         return self._link.mux.was_sent(self._number)
 
     @property
     def broken(self) -> bool:
-        """The peer has reset it, or its link is gone."""
+        """Whether the peer has reset the stream or the link has closed."""
         return self._broken is not None
 
     # Called by the link.

@@ -1,8 +1,8 @@
-"""Which links there are, which one of two to the same peer is kept, and who is told of it.
+"""The table of open links. It chooses between two links to the same peer, and notifies watchers of changes.
 
-Both ends must keep the same link without asking each other, so the rule uses only what both see alike: the transport,
-and which end dialled. A link that the rule prefers still loses if it has stopped answering; `mesh.peers.handshake`
-checks that and retires it before the new link is added.
+Both ends must keep the same link without coordinating, so the rule uses only what both know: the transport, and which
+end dialled. A preferred link still loses if it has stopped responding; `mesh.peers.handshake` checks that and drains it
+before the new link is added.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ WATCH_QUEUE = 1024
 
 @dataclass(frozen=True, slots=True)
 class LinkOpened:
-    """The peer can be reached; it said this of itself."""
+    """A link to the peer has opened. `hello` is the peer's handshake message."""
 
     node_id: NodeId
     hello: Hello
@@ -32,10 +32,10 @@ class LinkOpened:
 
 @dataclass(frozen=True, slots=True)
 class LinkClosed:
-    """The peer cannot be reached any more over what was its link.
+    """The link to the peer has closed.
 
-    `by_kernel`: its machine closed the connection (FIN or RST), so its process has likely ended; otherwise it was
-    silent for too long, or this node closed the link.
+    `by_kernel` means that the peer's machine closed the connection (FIN or RST), so its process has probably exited.
+    Otherwise the link timed out, or was closed deliberately.
     """
 
     node_id: NodeId
@@ -44,7 +44,7 @@ class LinkClosed:
 
 @dataclass(frozen=True, slots=True)
 class LinksLagged:
-    """The watcher was too slow and missed events; it has to look at `Peers.linked` anew."""
+    """The watcher fell behind and missed link events. It must read `Peers.linked` again."""
 
 
 LinkEvent = LinkOpened | LinkClosed | LinksLagged
@@ -65,17 +65,17 @@ def newer_wins(*, old: Transport, new: Transport, old_dialled: bool, new_dialled
 
 
 class LinkTable:
-    """At most one link a peer to make calls on; beside them those that are running out."""
+    """Holds at most one current link per peer, plus the replaced links that are still draining."""
 
     def __init__(self, own: NodeId) -> None:
         self._own = own
         self.current: dict[NodeId, Link] = {}
-        """The link to each peer. Only `get` looks whether it is still open."""
+        """The current link to each peer. It may be closing; `get` returns only open links."""
         self._all: set[Link] = set()
-        self._watchers: dict[trio.MemorySendChannel[LinkEvent], bool] = {}  # the value: it has missed events
+        self._watchers: dict[trio.MemorySendChannel[LinkEvent], bool] = {}  # True if the watcher missed events
 
     def get(self, node_id: NodeId) -> Link | None:
-        """The link to make calls on."""
+        """Return the open link to a peer, or None."""
         link = self.current.get(node_id)
         return link if link is not None and link.open else None
 
@@ -83,7 +83,7 @@ class LinkTable:
         return frozenset(node_id for node_id, link in self.current.items() if link.open)
 
     def everyone(self) -> tuple[Link, ...]:
-        """Every link that carries bytes still, those that are running out included."""
+        """Return all links, including those that are draining."""
         return tuple(self._all)
 
     def prefers(self, old: Link, transport: Transport, dialled: bool) -> bool:
@@ -97,7 +97,7 @@ class LinkTable:
         )
 
     def add(self, link: Link) -> bool:
-        """Take in a new link; False when the one that is there is kept, and the new one has to be retired."""
+        """Add a link. Return False if the existing link to that peer wins, so the caller must drain the new one."""
         node_id = link.hello.node_id
         self._all.add(link)
         old = self.current.get(node_id)
@@ -118,13 +118,13 @@ class LinkTable:
         return True
 
     def retired(self, link: Link) -> None:
-        """The peer has said that it uses the link no more."""
+        """Stop using a link for new calls, because the peer has sent GOAWAY."""
         if self.current.get(link.hello.node_id) is link:
             del self.current[link.hello.node_id]
             self._tell(LinkClosed(link.hello.node_id, by_kernel=False))
 
     def remove(self, link: Link, *, by_kernel: bool) -> None:
-        """The link has ended."""
+        """Remove a link that has ended, and notify the watchers if it was the peer's current link."""
         self._all.discard(link)
         if self.current.get(link.hello.node_id) is link:
             del self.current[link.hello.node_id]
@@ -132,9 +132,9 @@ class LinkTable:
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[LinkEvent]]:
-        """A channel of what changes, beginning with `LinkOpened` for every link that there is.
+        """Yield a channel of link events, starting with a `LinkOpened` for each existing link.
 
-        It is bounded: a watcher that lags gets one `LinksLagged` in place of what it missed.
+        The channel is bounded. A slow watcher gets one `LinksLagged` in place of the events that it missed.
         """
         send, receive = trio.open_memory_channel[LinkEvent](WATCH_QUEUE + len(self.current))
         for node_id, link in self.current.items():

@@ -1,4 +1,4 @@
-"""What a node can be asked: methods, their shapes and roles, and how a call and its failure are written on a link."""
+"""RPC method definitions, and the wire format of call headers and errors."""
 
 from __future__ import annotations
 
@@ -32,31 +32,31 @@ MAYBE = "the operation may or may not have taken effect"
 
 SHORT_BYTES = 256
 HEARD_MAX = 32
-"""Short notices of a method whose meaning is remembered: a few from each voter. An idle mesh says little else."""
+"""The size of each method's cache of decoded short one-way messages: a few per voter, which covers an idle mesh."""
 
 
 class Shape(Enum):
-    UNARY = "unary"  # one request, one answer
-    STREAM = "stream"  # one request, many answers
-    NOTICE = "notice"  # one message, no answer; it may be lost
+    UNARY = "unary"  # one request, one response
+    STREAM = "stream"  # one request, many responses
+    NOTICE = "notice"  # a one-way message, which may be lost
 
 
 @dataclass(frozen=True)
 class Method(Generic[RequestT, ResponseT]):
-    """Something that one node may ask of another."""
+    """The definition of an RPC method: its name, message types, required role, priority and call type."""
 
     name: str  # "gossip.push-pull"
     request: type[RequestT]
     response: type[ResponseT] | None
-    codec: Codec  # of both; its limits bound the messages
+    codec: Codec  # encodes the request and the response, and limits their size
     role: Role
     lane: Lane
     shape: Shape
     early: bool = (
-        False  # answered though this node's ledger is behind the caller's: it may be what it needs to catch up
+        False  # served even if the local cluster state lags the caller's, because catching up may depend on it
     )
-    for_guests: bool = False  # asked of members that are not trusted, too: nobody goes by what they answer unchecked
-    answers_at_length: bool = False  # as a rule; a large request is seen by itself (`mesh.link.bulk_pool`)
+    for_guests: bool = False  # may be called on untrusted nodes, because the caller verifies the response
+    answers_at_length: bool = False  # responses are usually large, so calls prefer a bulk connection
     heard: dict[bytes, RequestT] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -74,11 +74,11 @@ class Method(Generic[RequestT, ResponseT]):
         return self.codec.decode(payload, self.response)
 
     def encode_notice(self, request: RequestT) -> bytes:
-        """A notice as it travels: the name, the message."""
+        """Encode a one-way message, prefixed with the method name."""
         return self.name_on_the_wire + self.codec.encode(request)
 
     def decode_notice(self, payload: bytes) -> RequestT:
-        """What `encode_notice` wrote. Who says the same again and again is understood without reading it."""
+        """Decode a one-way message. Short messages are cached, because heartbeats repeat the same bytes."""
         is_short = len(payload) <= SHORT_BYTES
         if is_short and (message := self.heard.get(payload)) is not None:
             return message
@@ -91,19 +91,19 @@ class Method(Generic[RequestT, ResponseT]):
 
     @cached_property
     def name_on_the_wire(self) -> bytes:
-        """Behind its length, in one byte."""
+        """The method name with a one-byte length prefix."""
         name = self.name.encode()
         return bytes([len(name)]) + name
 
     @property
     def message_bytes_max(self) -> int:
-        """Of one message of this method, its first byte included."""
+        """The maximum size of one request or response, including the leading status byte."""
         return min(self.codec.limits.total_bytes_max, MESSAGE_BYTES_MAX) + 1
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks, and until when (trio time; inf: until it goes away)."""
+    """The calling node of an RPC, and the call's deadline in trio time (`inf` for none)."""
 
     node_id: NodeId
     deadline: float
@@ -127,7 +127,7 @@ class OpenTunnel:
 @RPC.message("rpc.failure")
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """An error on its way to the caller."""
+    """The wire form of an error that is returned to an RPC caller."""
 
     code: str
     kind: str
@@ -137,13 +137,13 @@ class Failure:
 
 
 def failure_of(error: FreecloudError) -> bytes:
-    """The error as it travels, behind `FAILURE`."""
+    """Encode an error as an RPC reply, starting with the `FAILURE` byte."""
     failure = Failure(error.stable_code, error.kind.value, error.what[:500], error.why[:500], error.hint[:300])
     return FAILURE + RPC.encode(failure)
 
 
 def rebuilt(payload: bytes | memoryview) -> FreecloudError:
-    """The error that a `Failure` describes."""
+    """Decode a `Failure` message into the exception that it describes."""
     failure = RPC.decode(payload, Failure)
     try:
         kind = Kind(failure.kind)
@@ -153,7 +153,7 @@ def rebuilt(payload: bytes | memoryview) -> FreecloudError:
 
 
 def remaining_ms(deadline: float) -> int:
-    """What is left until an absolute trio time, as it travels."""
+    """Return the milliseconds until a trio deadline, or `FOREVER` if the deadline is infinite."""
     if deadline == math.inf:
         return FOREVER
     return max(0, math.ceil((deadline - trio.current_time()) * 1000))

@@ -1,15 +1,15 @@
-"""Many streams and notices over one link: a machine between frames and messages.
+"""An I/O-free state machine that multiplexes streams and one-way messages over one connection.
 
-Three lanes, served strictly in order; within a lane notices first, then its streams in turn, one frame each. A frame
-is at most 16 KiB and the shell takes little at a time, so a heartbeat waits for one small write, however much bulk
-lies behind it.
+Three priorities are served in strict order. Within a priority, one-way messages go first, and then the streams take
+turns with one frame each. A frame is at most 16 KiB and the driver takes few at a time, so a heartbeat waits for only
+one small write, however much bulk data is queued.
 
-Windows keep a slow reader's bytes with their sender. Each stream has one of 256 KiB, each lane one of 4 MiB for all
-its streams together, *per lane* so that unread bulk cannot hold up a control call. Credit is returned when
-the reader has consumed. Notices have no window: they are handled as they arrive, so nothing of them is kept.
+Each stream has a flow-control window, and so has each priority, so that unread bulk data cannot block a control call.
+`MuxConfig` gives the sizes. Credit is returned as the reader consumes data. One-way messages need no window, because
+they are handled on arrival.
 
-What goes out leaves by `take_frames`, what came in by `take_events`: two tasks of the shell drain them at their own
-pace. All queues are bounded; a peer that makes one overflow has broken the protocol and loses the link.
+The driver collects output with `take_frames` and input with `take_events`, in two independent tasks. All queues are
+bounded. A peer that overflows one has violated the protocol and is disconnected.
 
 Source: flow control as in HTTP/2 (RFC 9113 section 5.2); limits: yamux and libp2p (256 KiB, 256 streams).
 """
@@ -52,12 +52,12 @@ from mesh.machine import ASLEEP
 
 
 class Mux:
-    """One side of one link.
+    """The stream multiplexer at one end of a link.
 
     Args:
-        config: See `MuxConfig`.
-        dialled: This side opened the connection; its streams are odd, the other's even.
-        now: Seconds on the machine's clock.
+        config: The limits and timeouts.
+        dialled: Whether this side opened the connection. That side uses odd stream ids, and the other even ones.
+        now: The monotonic time in seconds.
     """
 
     def __init__(self, config: MuxConfig, *, dialled: bool, now: float) -> None:
@@ -70,25 +70,25 @@ class Mux:
         self._urgent: deque[bytes] = deque()
         self._pong: bytes | None = None
         self.events: list[MuxEvent] = []
-        """What `take_events` would return, but for the end of a link that is running out."""
+        """The pending events. `take_events` may add a `CloseWanted` to them if the link has finished draining."""
         self.time = KeepAlive(config, now, first=dialled)
         self._unsent_opens = 0
-        self.over_limit = 0  # streams and short calls that were refused, for there were too many
+        self.over_limit = 0  # streams and unary calls that were refused by the concurrency limit
         self._retired_here = False
         self._goaway_sent = False
         self._retired_there = False
         self.retiring = False
-        """Either side has said GOAWAY."""
+        """Whether either side has begun a graceful shutdown with GOAWAY."""
         self._close_wanted = False
-        self.calls = 0  # short ones (`mesh.link.unary`) in progress, either way: their end comes before the link's
-        self.beside = 0  # of ours on lines (`mesh.link.bulk_pool`): GOAWAY would not be the last of them
+        self.calls = 0  # running calls without a stream, in both directions; draining waits for them
+        self.beside = 0  # outgoing calls on bulk connections, which GOAWAY must not overtake
 
-    # What the shell asks for.
+    # Local operations.
 
     def open_stream(self, lane: Lane, header: bytes, *, answers: bool = False) -> int:
-        """A new stream of ours; the header travels ahead of everything on it.
+        """Open an outgoing stream and return its id. The header is sent before any data.
 
-        `answers`: it carries the answer to something that the peer waits for, though the link may be retired.
+        Set `answers` if the stream carries the response to a peer's call, which is allowed even on a draining link.
         """
         if len(header) > OPEN_BYTES_MAX:
             raise ExhaustedError(f"stream header too large ({len(header)} bytes)", why=f"the limit is {OPEN_BYTES_MAX}")
@@ -99,18 +99,18 @@ class Mux:
             raise too_many_calls(self._config.streams_max)
         number = self._free_number()
         stream = self._streams[number] = StreamState(lane, self._config.first_window_bytes)
-        # The header takes its turn in the lane, so a bulk stream's opening never overtakes an urgent message, but
-        # it needs no window: it is bounded by the number of streams.
+        # The header is queued at the stream's priority, so opening a bulk stream never overtakes an urgent message. It
+        # needs no flow control, because the number of streams is limited.
         stream.queue.append((memoryview(header), OPEN_MARK))
         self._unsent_opens += 1
         self._schedule(number, stream)
         return number
 
     def send(self, number: int, payload: bytes, *, more: bool = False, end: bool = False) -> None:
-        """Queue a message (or a piece of one, with `more`) on a stream; look at `queued_bytes` first."""
+        """Queue a message, or part of one if `more` is set. Callers check `queued_bytes` for backpressure."""
         stream = self._streams.get(number)
         if stream is None:
-            return  # it was reset a moment ago; the event that says so is on its way to the caller
+            return  # the stream was just reset, and the caller has yet to see that event
         if stream.send_ended:
             raise AssertionError("nothing may be sent after the end")
         view, position = memoryview(payload), 0
@@ -123,16 +123,16 @@ class Mux:
         self._schedule(number, stream)
 
     def queued_bytes(self, number: int) -> int:
-        """What was sent on the stream and has not left yet."""
+        """Return the number of bytes in the stream's send queue."""
         return stream.queued_bytes if (stream := self._streams.get(number)) else 0
 
     def watch_writable(self, number: int) -> None:
-        """Have one `StreamWritable` when the queue of the stream is empty next."""
+        """Request one `StreamWritable` event for the next time that the stream's send queue empties."""
         if (stream := self._streams.get(number)) is not None:
             stream.watched = True
 
     def consumed(self, number: int, count: int) -> None:
-        """The reader has done with that many bytes of the stream: the peer may send as many again."""
+        """Record that the reader has consumed `count` bytes, and return flow-control credit to the peer when due."""
         stream = self._streams.get(number)
         if stream is None or count == 0:
             return
@@ -147,18 +147,18 @@ class Mux:
             self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=number))
 
     def spare(self, number: int) -> None:
-        """Have no more sent on this stream than keeps its reader busy; see `LaneState.credit_of`."""
+        """Keep the stream's receive window just large enough to keep its reader busy; see `LaneState.credit_of`."""
         if (stream := self._streams.get(number)) is not None:
             stream.sparing = True
 
     def reset(self, number: int, reason: ResetReason) -> None:
-        """End a stream at once, both ways; what is queued on it is dropped. Unknown streams are over already."""
+        """Abort a stream in both directions and drop its queued data. An unknown stream id is ignored."""
         if number in self._streams:
             self._urge(encode_frame(FrameKind.RESET, bytes([reason]), stream=number))
             self._forget(number)
 
     def finish(self, number: int) -> None:
-        """End a stream once what is queued on it has left; what still arrives on it is dropped."""
+        """Close a stream once its queued data is sent, and discard further incoming data."""
         stream = self._streams.get(number)
         if stream is None:
             return
@@ -172,20 +172,20 @@ class Mux:
         self.consumed(number, stream.unread_bytes)
 
     def was_sent(self, number: int) -> bool:
-        """Whether any frame of the stream has left; False means that the peer knows nothing of it."""
+        """Return whether any frame of the stream may have been sent. If not, the peer does not know the stream."""
         stream = self._streams.get(number)
         return stream is None or not stream.queue or stream.queue[0][1] != OPEN_MARK
 
     def notice(self, lane: Lane, payload: bytes) -> bool:
-        """Queue a message without an answer; False when the lane's queue is full, and nothing was queued."""
+        """Queue a one-way message. Return False if the priority's queue is full."""
         return self._lanes[lane].notices.put(payload)
 
     def notices(self, lane: Lane) -> Notices:
-        """The lane's queue of them; to be read only."""
+        """Return a priority's queue of one-way messages. The caller must not modify it."""
         return self._lanes[lane].notices
 
     def retire(self) -> None:
-        """Open no more streams and say so; `CloseWanted` follows when both sides have and the last has ended."""
+        """Stop opening streams and send GOAWAY. `CloseWanted` follows once both sides did so and all calls ended."""
         if not self._retired_here:
             self._retired_here = self.retiring = True
             self._close_if_drained()
@@ -195,17 +195,17 @@ class Mux:
         queued += sum(state.notices.queued_bytes for state in self._lanes)
         return MuxStatistics(len(self._streams) + self.calls, queued, self.time.rtt_s, self.retiring)
 
-    # What the peer does.
+    # Incoming frames.
 
     def receive(self, now: float, frame: Frame) -> None:
-        """Take one frame.
+        """Process one received frame.
 
         Raises:
-            ProtocolError: The peer broke the protocol; the link must be closed.
+            ProtocolError: The peer violated the protocol, and the link must be closed.
         """
         self.time.last_heard = now
         match frame.kind:
-            case FrameKind.NOTICE:  # the most frequent by far, and somebody waits for it
+            case FrameKind.NOTICE:  # by far the most frequent kind, and latency-sensitive
                 lane = LANES[frame.flags & LANE_BITS]
                 notices, message = self._lanes[lane].notices, frame.payload
                 if frame.flags & MORE or notices.arriving:
@@ -254,8 +254,8 @@ class Mux:
         size = len(frame.payload)
         stream = self._streams.get(frame.stream)
         if stream is None:
-            # Two innocent ways to get here: we reset or refused the stream, and this was under way already. It
-            # used up its lane's window nevertheless.
+            # This is legitimate if the frame was in flight when this side reset or refused the stream. It still counts
+            # against its priority's window.
             self._lanes[frame.flags & LANE_BITS].use(size)
             self._give_back(Lane(frame.flags & LANE_BITS), size)
             return
@@ -297,7 +297,7 @@ class Mux:
     # Time.
 
     def tick(self, now: float) -> None:
-        """Ask a silent peer; call it dead when it stays silent; measure the round trip now and then."""
+        """Run the keepalive timers: queue a ping if one is due, or request a close if the peer stays silent."""
         if self._close_wanted:
             return
         payload = self.time.tick(now)
@@ -309,10 +309,10 @@ class Mux:
     def next_deadline(self) -> float:
         return ASLEEP if self._close_wanted else self.time.next_deadline()
 
-    # What is to be done.
+    # Output.
 
     def take_events(self) -> tuple[MuxEvent, ...]:
-        """What happened since the last call, in order."""
+        """Return and clear the pending events, oldest first."""
         if self.retiring:
             self._close_if_drained()
         events = tuple(self.events)
@@ -320,10 +320,10 @@ class Mux:
         return events
 
     def take_frames(self, bytes_max: int) -> bytes:
-        """What is to be sent next: urgent frames, then lane by lane, until `bytes_max` is reached.
+        """Return about `bytes_max` bytes of frames to send: control frames first, then the others by priority.
 
-        It overshoots by one frame at most. Call it again when these bytes have been handed to the kernel, not
-        before: what becomes urgent meanwhile goes ahead of everything that was not taken yet.
+        The result overshoots by at most one frame. Call this again only after the kernel has accepted these bytes, so
+        that urgent frames queued in the meantime go first.
         """
         parts: list[bytes] = []
         size = 0
@@ -345,19 +345,19 @@ class Mux:
         return b"".join(parts)
 
     def has_frames(self) -> bool:
-        """Whether `take_frames` would return anything, but for streams that turn out to wait for their windows."""
+        """Return whether frames are queued for sending. Flow control may still hold some of them back."""
         for lane in self._lanes:
             if lane.turn or lane.notices.queue:
                 return True
         return bool(self._urgent) or self._pong is not None or (self.retiring and self._goaway_due())
 
     def _goaway_due(self) -> bool:
-        """It says that no call follows, so it must not overtake one that still waits in its lane."""
+        """Return whether to send GOAWAY now. It promises that no call follows, so it must not overtake a queued one."""
         due = self._retired_here and not self._goaway_sent and not self._unsent_opens and not self.beside
         return due and not any(lane.notices.queue for lane in self._lanes)
 
     def _next_stream_frame(self, state: LaneState) -> bytes | None:
-        """Of the stream whose turn it is; None when it has none to send now."""
+        """Return a frame of the next stream in round-robin order, or None if that stream cannot send now."""
         number = state.turn.popleft()
         stream = self._streams.get(number)
         if stream is None:
@@ -366,7 +366,7 @@ class Mux:
         return self._stream_frame(number, stream, state)
 
     def _stream_frame(self, number: int, stream: StreamState, state: LaneState) -> bytes | None:
-        """The stream's next frame, cut to its windows; None when it has to wait for one of them."""
+        """Return the stream's next frame, trimmed to fit the flow-control windows, or None if it cannot send now."""
         if not stream.queue:
             return None
         view, flags = stream.queue[0]
@@ -440,7 +440,7 @@ class Mux:
 
     def _close_if_drained(self) -> None:
         is_idle = self._retired_here and self._retired_there and not self._streams and not self.calls
-        if is_idle and not any(isinstance(event, NoticeReceived) for event in self.events):  # it may be a question
+        if is_idle and not any(isinstance(event, NoticeReceived) for event in self.events):  # may be a unary call
             self._want_close(LinkEnd.DRAINED)
 
     def _want_close(self, reason: LinkEnd) -> None:

@@ -1,4 +1,4 @@
-"""All that a mux can be told in its constructor and all that it can say: sizes, reasons, events."""
+"""The configuration, events and reason codes of the stream multiplexer."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from mesh.errors import ExhaustedError
 from mesh.link.priorities import Lane
 
 MESSAGE_BYTES_MAX = 1024 * 1024 + 1024
-"""A bulk message: 1 MiB of content and its wrapping."""
+"""The maximum size of a message: 1 MiB of content plus its envelope."""
 
 
 class ResetReason(IntEnum):
-    """Why a stream ended at once."""
+    """The reason for aborting a stream, as sent in a RESET frame."""
 
     CANCELLED = 1  # the side that reset it no longer wants it
     LIMIT = 2  # too many streams, or a message over its limit
-    FAILED = 3  # a tunnel's handler gave up
+    FAILED = 3  # a tunnel's handler failed
     PROTOCOL = 4  # the other side broke the protocol on this stream
 
 
@@ -26,33 +26,33 @@ class LinkEnd(Enum):
     """Why the mux wants the link closed."""
 
     SILENT = "silent"  # nothing arrived for too long
-    FLOODED = "flooded"  # the peer makes us answer and does not read the answers
-    DRAINED = "drained"  # both sides said GOAWAY and the last stream has ended
+    FLOODED = "flooded"  # the peer triggers control frames and does not read them
+    DRAINED = "drained"  # both sides sent GOAWAY and the last stream has ended
 
 
 @dataclass(frozen=True, slots=True)
 class MuxConfig:
-    """Sizes of one link, and its clock; docs/design/mesh.md says why some are large.
+    """The size limits and timeouts of a link. docs/design/mesh.md explains why some are large.
 
-    Both ends must have the same windows and stream limit; they are part of the protocol, not a setting.
+    The windows and the stream limit are part of the protocol, and must be equal at both ends.
     """
 
-    first_window_bytes: int = 32 * 1024  # of a new stream: what nobody reads holds no more
-    stream_window_bytes: int = 256 * 1024  # to which it grows while it is read, so that a long path is filled
-    widening_bytes: int = 16 * 1024 * 1024  # by which all streams of a lane together may have grown
-    lane_window_bytes: int = 48 * 1024 * 1024  # what a lane's streams may hold so: none waits for others' readers
-    streams_max: int = 1280  # that one side may have open: its calls, and long answers to as many of the other's
-    notices_max: int = 1024  # queued in a lane
-    notice_bytes_max: int = 8 * 1024 * 1024  # queued in a lane
-    urgent_frames_max: int = 4096  # replies to the peer that wait to be sent; more means it never reads
-    keepalive_s: float = 1.75  # silence after which we ask, on the next beat (`mesh.machine`)
+    first_window_bytes: int = 32 * 1024  # a stream's initial window, which bounds the memory of an unread stream
+    stream_window_bytes: int = 256 * 1024  # the limit to which a window grows while read, for high-latency paths
+    widening_bytes: int = 16 * 1024 * 1024  # the total window growth of all streams of one priority
+    lane_window_bytes: int = 48 * 1024 * 1024  # per priority; large enough that slow readers block no other stream
+    streams_max: int = 1280  # opened by one side: its own calls, plus large responses to as many of the peer's
+    notices_max: int = 1024  # one-way messages queued per priority
+    notice_bytes_max: int = 8 * 1024 * 1024  # their total size per priority
+    urgent_frames_max: int = 4096  # queued control frames; an overflow means that the peer is not reading
+    keepalive_s: float = 1.75  # the silence before a ping, which is sent at the next whole second
     measure_every_s: float = 10.0  # round trips are measured at least this often, busy or not
-    silence_s: float = 6.0  # silence after which the link is dead: three times asked
-    overslept_s: float = 1.0  # woken this much too late, it was us who slept, and silence proves nothing
+    silence_s: float = 6.0  # the silence after which the link is dead: about three keepalive intervals
+    overslept_s: float = 1.0  # a timer this late means that this node stalled, so the silence is discounted
 
 
 ANSWERING_S = 3.0
-"""A peer that was silent on its link for longer has been asked, after `MuxConfig.keepalive_s`, and did not answer."""
+"""A peer that has been silent for longer than this has failed to answer a keepalive ping."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,25 +66,25 @@ class StreamOpened:
 class StreamData:
     stream: int
     payload: bytes
-    more: bool  # the message goes on
+    more: bool  # the message continues in the next frame
     end: bool  # the peer sends nothing further on this stream
 
 
 @dataclass(frozen=True, slots=True)
 class StreamReset:
     stream: int
-    reason: int  # a ResetReason, or one that a later version made up
+    reason: int  # a ResetReason, or an unknown value from a newer version
 
 
 @dataclass(frozen=True, slots=True)
 class StreamWritable:
-    """What was sent on the stream has left the queue."""
+    """The stream's send queue has emptied."""
 
     stream: int
 
 
 class NoticeReceived(NamedTuple):
-    """A tuple, as `Frame` is."""
+    """A one-way message has arrived. This event is a tuple because tuples are cheap to create."""
 
     lane: Lane
     payload: bytes
@@ -92,7 +92,7 @@ class NoticeReceived(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PeerRetired:
-    """The peer opens no more streams here."""
+    """The peer has sent GOAWAY, and opens no more streams on this link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,12 +107,12 @@ MuxEvent = StreamOpened | StreamData | StreamReset | StreamWritable | NoticeRece
 class MuxStatistics:
     streams: int
     queued_bytes: int
-    rtt_s: float  # the shortest of the last ones; inf before the first measurement
+    rtt_s: float  # the minimum of recent samples; inf before the first one
     retiring: bool
 
 
 def too_many_calls(limit: int) -> ExhaustedError:
-    """What the caller of one more is told."""
+    """Build the error for a call that exceeds the link's concurrency limit."""
     return ExhaustedError(
         "too many concurrent requests on one connection", why=f"the limit is {limit}", code="limit.calls"
     )

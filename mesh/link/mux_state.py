@@ -1,4 +1,4 @@
-"""What a mux remembers of each stream and each lane."""
+"""The multiplexer's state for each stream and each priority."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from mesh.link.mux_events import MuxConfig
 from mesh.link.oneway import Notices
 from mesh.link.priorities import Lane
 
-# In place of flags in a stream's queue: its opening, and its end by a reset that waits for its turn.
+# Used in place of flags in a stream's send queue, to mark a queued OPEN or RESET frame.
 OPEN_MARK = -1
 RESET_MARK = -2
 
 
 class StreamState:
-    """One stream, both directions of it."""
+    """The send queue and flow-control state of one bidirectional stream."""
 
     __slots__ = (
         "discards",
@@ -39,7 +39,7 @@ class StreamState:
         self.lane = lane
         self.send_window = window_bytes
         self.receive_window = window_bytes
-        self.widened_bytes = 0  # what the window has grown by since
+        self.widened_bytes = 0  # the growth of the receive window beyond its initial size
         self.queue: deque[tuple[memoryview, int]] = deque()  # (payload, flags)
         self.queued_bytes = 0
         self.unread_bytes = 0  # received, and not consumed by the reader
@@ -47,19 +47,19 @@ class StreamState:
         self.send_ended = False  # an END is queued or sent
         self.end_sent = False
         self.end_received = False
-        self.scheduled = False  # stands in its lane's turn order
-        self.watched = False  # someone waits for its queue to empty
-        self.discards = False  # its user is gone; only what is queued still matters
+        self.scheduled = False  # the stream is in its priority's round-robin queue
+        self.watched = False  # a sender is waiting for the queue to empty
+        self.discards = False  # closed locally: incoming data is dropped, and queued data is still sent
         self.sparing = False  # its window is no wider than it takes to keep the reader busy
 
     @property
     def is_over(self) -> bool:
-        """Both sides have sent their end."""
+        """Whether both sides have sent END."""
         return self.end_sent and self.end_received
 
 
 class LaneState:
-    """One lane: its window, its notices, and whose turn it is."""
+    """The state of one priority: its flow-control windows, one-way messages and round-robin queue of streams."""
 
     def __init__(self, lane: Lane, config: MuxConfig) -> None:
         self._config = config
@@ -70,19 +70,19 @@ class LaneState:
         self.send_window = config.lane_window_bytes
         self.notices = Notices(lane, config)
         self.turn: deque[int] = deque()  # streams with something to send, next first
-        self.blocked: dict[int, None] = {}  # streams that wait for the lane's window, in order
+        self.blocked: dict[int, None] = {}  # streams that wait for the priority's window, in order
 
     def use(self, count: int) -> None:
-        """The peer has sent that many bytes on one of the lane's streams."""
+        """Deduct received bytes from the priority's receive window. Raise ProtocolError if they exceed it."""
         if count > self._receive_window:
             raise ProtocolError("the peer exceeded a priority's flow-control window", code="limit.window")
         self._receive_window -= count
 
     def give_back(self, count: int) -> int:
-        """That many bytes are done with; the credit to be sent to the peer now, often 0."""
+        """Record consumed bytes, and return the flow-control credit to send to the peer now, which is often 0."""
         self._owed_bytes += count
-        # A quarter at a time; less when the peer has less than that left, or streams that nobody reads could hold
-        # all of the window but what is owed here, and the living ones would wait for ever.
+        # Return credit a quarter of the window at a time, or sooner if the peer has less than that left. Otherwise
+        # unread streams could hold the rest of the window and block the active streams forever.
         if self._owed_bytes < min(self._window_bytes // 4, max(self._receive_window, 1)):
             return 0
         credit, self._owed_bytes = self._owed_bytes, 0
@@ -90,11 +90,11 @@ class LaneState:
         return credit
 
     def credit_of(self, stream: StreamState) -> int:
-        """What the stream's reader has consumed, once that is worth a frame: the credit to be sent to the peer, or 0.
+        """Return the flow-control credit to send for a stream, or 0 until a quarter of its window has been consumed.
 
-        A window that is read doubles with each time that it was used up, as far as the lane has bytes for it; one that
-        nobody reads stays small, so that hundreds of them take no memory to speak of. A sparing one doubles only when
-        the reader has nothing left, and shrinks again while half of it lies unread.
+        The window doubles each time that it is fully consumed, within the priority's growth budget. An unread stream's
+        window stays small, so hundreds of them take little memory. A `sparing` stream's window grows only when the
+        reader has caught up, and shrinks while half of it is unread.
         """
         config = self._config
         window_bytes = config.first_window_bytes + stream.widened_bytes
@@ -111,5 +111,5 @@ class LaneState:
         return credit
 
     def forget(self, stream: StreamState) -> None:
-        """The stream is over: others may grow."""
+        """Return an ended stream's window growth to the budget that all streams of the priority share."""
         self._widened_bytes -= stream.widened_bytes

@@ -1,4 +1,4 @@
-"""The notices of one lane: whole messages without a stream, cut into frames to be sent and put together again."""
+"""Queueing, fragmentation and reassembly of one-way messages, which belong to no stream."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from mesh.link.priorities import Lane
 
 
 class Notices:
-    """A bounded queue out, and at most one incomplete message in."""
+    """The one-way messages of one priority: a bounded send queue, and at most one partially received message."""
 
     def __init__(self, lane: Lane, config: MuxConfig) -> None:
         self._lane = lane
         self._config = config
-        self.queue: deque[memoryview] = deque()  # what is to be sent
-        self.arriving = bytearray()  # the beginning of a message in several frames
+        self.queue: deque[memoryview] = deque()  # outgoing messages
+        self.arriving = bytearray()  # the fragments received so far
         self.queued_bytes = 0
-        self.queued = 0  # messages since the beginning
+        self.queued = 0  # the total number of messages ever queued
         self.sent = 0
 
     def put(self, payload: bytes) -> bool:
-        """Queue a message; False when the queue is full, and nothing was queued."""
+        """Queue a message. Return False if the queue is full."""
         if len(payload) > MESSAGE_BYTES_MAX:
             raise ExhaustedError(f"message too large ({len(payload)} bytes)", why=f"the limit is {MESSAGE_BYTES_MAX}")
         full = len(self.queue) >= self._config.notices_max
@@ -35,7 +35,7 @@ class Notices:
         return True
 
     def next_frame(self) -> bytes:
-        """The next frame to be sent; only when there is one."""
+        """Remove and return the next frame to send. The queue must not be empty."""
         view = self.queue.popleft()
         if len(view) <= PAYLOAD_BYTES_MAX:
             self.sent += 1
@@ -46,7 +46,7 @@ class Notices:
         return encode_frame(FrameKind.NOTICE, view[:PAYLOAD_BYTES_MAX], flags=self._lane | MORE)
 
     def arrived(self, payload: bytes, flags: int) -> bytes | None:
-        """The message that this frame completes, or None; a frame that is all of one need not be shown."""
+        """Add a received fragment, and return the message once complete. Single-frame messages may bypass this."""
         if len(self.arriving) + len(payload) > MESSAGE_BYTES_MAX:
             raise ProtocolError("incoming message too large", why=f"the limit is {MESSAGE_BYTES_MAX} bytes")
         if flags & MORE:

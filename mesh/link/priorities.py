@@ -1,4 +1,4 @@
-"""The three priorities of a link: what is urgent never waits behind what is large."""
+"""The three priorities of a link, which keep urgent messages from waiting behind bulk data."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class Lane(IntEnum):
-    """Lower goes first, always: whatever a lane has to send leaves before any frame of the lanes after it."""
+    """The strict send priority of a message. Frames with a lower value are always sent first."""
 
     CONSENSUS = 0  # heartbeats, votes, appends
     CONTROL = 1  # gossip, calls between daemons, anything a person waits for
@@ -14,4 +14,4 @@ class Lane(IntEnum):
 
 
 LANES = tuple(Lane)
-"""By their numbers: to look one up costs less than to ask the class."""
+"""The priorities indexed by value, which is faster than calling the enum class."""

@@ -1,14 +1,13 @@
-"""Short calls: a question and its answer, each of them one notice.
+"""Small unary RPCs, whose request and response are each sent as one one-way message.
 
-Most calls are a few hundred bytes each way, and a stream for each would cost more than what they are about: a state
-with its windows at both ends, and three frames. So what fits into a frame does without. An answer that doesn't fit
-comes on a stream that the answering end opens for it.
+Most calls are a few hundred bytes each way, for which a stream's flow-control state and three frames are too costly. A
+call that fits into one frame therefore uses no stream. For a larger response, the server opens one.
 
-    0, ASK       | number, 4 bytes | remaining ms, 4 bytes | length of the method's name, the name | the request
-    0, ANSWER    | number, 4 bytes | the answer, or why there is none (`mesh.link.methods`)
-    0, GIVE_UP   | number, 4 bytes; the asker does not want it any more
+    0, ASK       | call id, 4 bytes | remaining ms, 4 bytes | length of the method name, the name | the request
+    0, ANSWER    | call id, 4 bytes | the response or error (`mesh.link.methods`)
+    0, GIVE_UP   | call id, 4 bytes; cancels the call
 
-The first byte tells them from other notices, which begin with the length of a name.
+The leading zero distinguishes these from other one-way messages, which begin with the length of a method name.
 """
 
 from __future__ import annotations
@@ -35,16 +34,16 @@ _HEAD = struct.Struct(">BBI")
 _ASK_HEAD = struct.Struct(">BBIiB")
 
 QUESTION_BYTES_MAX = PAYLOAD_BYTES_MAX - _ASK_HEAD.size - 255
-"""Of a request; a larger one is sent on a stream."""
+"""The largest request that is sent as a single frame. A larger one uses a stream."""
 
 ANSWER_BYTES_MAX = PAYLOAD_BYTES_MAX - _HEAD.size
 REMAINING_MS_MAX = 2**31 - 1
 UNANSWERED_MAX = 640
-"""Questions of one peer at once; as many as its lanes have places for calls."""
+"""The most concurrent single-frame calls from one peer. It equals the caller's own limit over all priorities."""
 
 
 class Unanswered(Exception):
-    """The link went away. `was_sent`: the peer may have seen the question."""
+    """The link closed before the response arrived. `was_sent` says whether the peer may have received the request."""
 
     def __init__(self, why: str, *, was_sent: bool) -> None:
         super().__init__(why)
@@ -58,7 +57,7 @@ Give = Callable[[Reply], None]
 
 @dataclass(slots=True)
 class Question:
-    """What a peer asks. Not frozen, which would triple what it takes to make one."""
+    """An incoming unary RPC. It is not frozen, because that would triple the cost of creating it."""
 
     number: int
     lane: Lane
@@ -70,15 +69,15 @@ class Question:
 @dataclass(slots=True)
 class _Asked:
     lane: Lane
-    place: int  # in the lane's queue of notices
+    place: int  # the request's sequence number in its priority's one-way queue
     give: Give
 
 
 def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int, int]:
-    """The question that came now, or which of the other two kinds it is and the number that it is about.
+    """Parse a unary RPC message into a `Question` for a request, or (kind, call id) for a response or cancellation.
 
     Raises:
-        ProtocolError: It is none of the three.
+        ProtocolError: The message is malformed.
     """
     try:
         _, kind, number = _HEAD.unpack_from(payload)
@@ -95,29 +94,29 @@ def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int,
 
 
 class Questions:
-    """The short calls of one link, both ways."""
+    """Tracks the incoming and outgoing single-frame unary RPCs of one link."""
 
     def __init__(self, link: Carrier) -> None:
         self._link = link
         self._number = 0
         self._asked: dict[int, _Asked] = {}
-        self._unanswered = 0  # questions of the peer
-        self._running: dict[int, trio.CancelScope] = {}  # the tasks that answer some of them
+        self._unanswered = 0  # incoming calls without a response yet
+        self._running: dict[int, trio.CancelScope] = {}  # the cancel scopes of handler tasks, by call id
 
-    # This end asks.
+    # Outgoing calls.
 
     def put(self, lane: Lane, method: bytes, request: bytes, remaining_ms: int, give: Give) -> int | None:
-        """Ask, and have the reply given, once, when it is there.
+        """Queue a request, and call `give` once with the reply.
 
         Args:
-            lane: The method's.
-            method: Its name, behind its length.
-            request: At most `QUESTION_BYTES_MAX`.
-            remaining_ms: As it travels.
-            give: Quick. It gets the reply, or the stream that it comes on and that is its to close, or why none comes.
+            lane: The method's priority.
+            method: The method name with its one-byte length prefix.
+            request: The encoded request, at most `QUESTION_BYTES_MAX` long.
+            remaining_ms: The time until the call's deadline, or -1 for none.
+            give: Must not block. It gets the reply, a stream with the reply (which it must close), or `Unanswered`.
 
         Returns:
-            The question's number; None when too much waits on the lane, and nothing was sent.
+            The call id, or None if the send queue is full and nothing was sent.
         """
         mux = self._link.mux
         self._number = number = (self._number + 1) % 2**32
@@ -130,10 +129,10 @@ class Questions:
         return number
 
     async def ask(self, lane: Lane, method: bytes, request: bytes, remaining_ms: int) -> bytes | MuxStream | None:
-        """`put`, and wait for the reply. A cancellation travels.
+        """Send a request and wait for the reply; return None if the queue is full. Cancellation reaches the peer.
 
         Raises:
-            Unanswered: The link went away.
+            Unanswered: The link closed.
         """
         waiting = Waiting[Reply]()
         number = self.put(lane, method, request, remaining_ms, waiting.give)
@@ -153,23 +152,23 @@ class Questions:
         return reply
 
     def _take(self, number: int) -> _Asked | None:
-        """Nobody waits for the answer to this question any more."""
+        """Remove and return the pending outgoing call with this id, if any."""
         asked = self._asked.pop(number, None)
         if asked is not None:
             self._ended()
         return asked
 
     def broke(self, why: str) -> None:
-        """The link is gone."""
+        """Fail all pending outgoing calls, because the link has closed."""
         for number in list(self._asked):
             if (asked := self._take(number)) is not None:
                 was_sent = asked.place <= self._link.mux.notices(asked.lane).sent
                 asked.give(Unanswered(why, was_sent=was_sent))
 
-    # The peer asks.
+    # Incoming calls.
 
     def start(self, question: Question, answer: Callable[[trio.CancelScope], Awaitable[None]]) -> None:
-        """Answer a question in a task, in a scope that ends when the peer gives the question up."""
+        """Run a call's handler in a new task, with a scope that is cancelled if the peer cancels the call."""
         if question.number in self._running:
             raise ProtocolError("the peer reused the id of a running request")
         scope = self._running[question.number] = trio.CancelScope()
@@ -184,15 +183,15 @@ class Questions:
             self._running.pop(number, None)
 
     def was_given_up(self, question: Question) -> bool:
-        """Whether the peer does not want the answer any more, as far as a task works on it."""
+        """Return whether the peer has cancelled the call. Valid only while the call's handler task is running."""
         return question.number not in self._running
 
     def answer(self, question: Question, reply: bytes) -> None:
-        """Send what `mesh.link.methods` made of the answer, once for each question; nobody may wait for it any more."""
+        """Send an encoded reply. Call this exactly once for each incoming call, even a cancelled one."""
         self._unanswered -= 1
         link, head, is_short = self._link, _HEAD.pack(0, ANSWER, question.number), len(reply) <= ANSWER_BYTES_MAX
         if is_short and not self._unanswered and link.notify(question.lane, head + reply):
-            link.mux.calls -= 1  # no other answer can follow that it would share a write with
+            link.mux.calls -= 1  # sent directly, because no other reply is pending that could share the write
             return
         if not (is_short and link.mux.notice(question.lane, head + reply)):
             self._answer_at_length(question.lane, head, reply)
@@ -200,7 +199,7 @@ class Questions:
         link.wake()
 
     def _answer_at_length(self, lane: Lane, head: bytes, reply: bytes) -> None:
-        """On a stream of its own, where windows keep it here until the peer reads."""
+        """Send a reply on a new stream, where flow control holds it back until the peer reads."""
         mux = self._link.mux
         try:
             number = mux.open_stream(lane, head, answers=True)
@@ -209,13 +208,13 @@ class Questions:
         else:
             mux.send(number, reply, end=True)
 
-    # What arrives.
+    # Received messages.
 
     def take(self, lane: Lane, payload: bytes) -> Question | None:
-        """A notice that begins with 0; returns the question, if it is one.
+        """Process a unary RPC's request, response or cancellation. Return a request that needs handling, or None.
 
         Raises:
-            ProtocolError: See `read_notice`.
+            ProtocolError: The message is malformed.
         """
         mux = self._link.mux
         read = read_notice(lane, payload, mux.time.last_heard)
@@ -236,10 +235,10 @@ class Questions:
         return None
 
     def take_stream(self, stream: MuxStream) -> None:
-        """The peer has opened a stream for a long answer.
+        """Pass a stream that the peer opened for a large response to the waiting caller.
 
         Raises:
-            ProtocolError: Its header is not that of an answer.
+            ProtocolError: The stream's header is not a response header.
         """
         if len(stream.header) != _HEAD.size or stream.header[1] != ANSWER:
             raise ProtocolError("invalid response stream header")
@@ -250,7 +249,7 @@ class Questions:
             asked.give(stream)
 
     def _ended(self) -> None:
-        """A link that is running out closes behind its last call."""
+        """Count a call as finished, and wake a draining link so that it can close after its last call."""
         self._link.mux.calls -= 1
         if self._link.mux.retiring:
             self._link.wake()

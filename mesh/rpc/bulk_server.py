@@ -1,4 +1,4 @@
-"""What a node answers on the lines that its peers open (`mesh.link.bulk_conn`)."""
+"""The server side of bulk connections, which carry large RPCs beside a peer's link (`mesh.link.bulk_conn`)."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from mesh.security.tls import STRANGER, TlsStream
 from mesh.security.trust import TrustStore
 
 SERVED_MAX = 2 * LINES_MAX
-"""Of one peer: it may have closed some whose end has not come here yet."""
+"""The most bulk connections served for one peer. It is twice the peer's own limit, because a close may arrive late."""
 
 SILENT_S = 360.0
-"""From one request to the end of the next: longer than any call may take, and its caller keeps a line that is idle."""
+"""The time allowed to receive the next request. It exceeds the longest call plus the caller's idle timeout."""
 
 NO_LINK = "line.no-link"
 
@@ -31,12 +31,12 @@ Answer = Callable[[Link, Question], Awaitable[bytes]]
 
 
 class LineService:
-    """Serves the lines of linked peers, each as long as its link lives.
+    """Serves the bulk connections that peers open for large RPCs. Each one ends with that peer's main link.
 
     Args:
-        trust: The members.
-        links: Theirs; whoever has one was looked at when it was opened, and is looked at while it lives.
-        answer: What a call comes to; it raises nothing.
+        trust: The current members.
+        links: The open links. A linked peer was authorized when it connected, and loses its link if that changes.
+        answer: Handles a call and returns the encoded response or error. It must not raise.
     """
 
     def __init__(self, trust: TrustStore, links: LinkTable, answer: Answer) -> None:
@@ -44,14 +44,15 @@ class LineService:
         self._links = links
         self._answer = answer
         self.faults: Counter[str] = Counter()
-        """Lines that were closed for what came over them, by the error's code."""
+        """The number of bulk connections closed for a protocol violation, by error code."""
 
     async def admit(self, tls: TlsStream) -> tuple[Link, BulkLine]:
-        """The line that somebody wants, and the link that it belongs to; the caller's cancel scope is the limit.
+        """Authorize an inbound bulk connection, and return the peer's link with it. The caller sets the timeout.
 
         Raises:
-            RefusedError: `STRANGER`: no member. `NO_LINK`: this start of it has no link here, or lines enough.
-            UnreachableError, ProtocolError: As `read_opening`.
+            RefusedError: `STRANGER` if the peer is not a member. `NO_LINK` if this boot of the peer has no link to this
+                node, or has too many bulk connections.
+            UnreachableError, ProtocolError: See `read_opening`.
         """
         peer = self._trust.by_certificate(tls.peer_certificate() or b"")
         if peer is None:
@@ -66,7 +67,7 @@ class LineService:
         return link, BulkLine(stream, mine, theirs)
 
     async def serve(self, tls: TlsStream, link: Link, line: BulkLine) -> None:
-        """Say that it is served, and answer until the line or its link ends. The link is open."""
+        """Acknowledge a bulk connection and serve its calls until it or the link closes. The link must be open."""
         ended = trio.Event()
         link.lines_served += 1
         try:
@@ -86,12 +87,12 @@ class LineService:
                         self.faults[error.stable_code] += 1
                     except AlteredError:
                         self.faults[ProtocolError.code] += 1
-                nursery.cancel_scope.cancel()  # the caller is gone, or has given its call up
+                nursery.cancel_scope.cancel()  # the caller has disconnected or cancelled its call
         finally:
             ended.set()
 
     async def _read(self, link: Link, line: BulkLine, nursery: trio.Nursery) -> None:
-        """Read on while a call is answered, to notice when its caller goes; at most one request ahead."""
+        """Read requests, at most one ahead. Reading continues during a call, to detect that the caller disconnects."""
         answered = trio.Event()
         answered.set()
         while (question := await self._next_question(line, answered)) is not None:
@@ -99,7 +100,7 @@ class LineService:
             nursery.start_soon(self._reply, link, line, question, answered, nursery.cancel_scope)
 
     async def _next_question(self, line: BulkLine, answered: trio.Event) -> Question | None:
-        """The next call, once the one before it is answered; None when the line has to end."""
+        """Return the next request once the previous response is sent, or None on EOF or timeout."""
         with trio.move_on_after(SILENT_S):
             length = await line.next_length()
             if length is None:

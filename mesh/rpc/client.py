@@ -1,8 +1,8 @@
-"""The caller's side of RPC over one link: a call, a stream of answers, a tunnel.
+"""The client side of RPC over one link: unary calls, streaming calls and tunnels.
 
-Innocent ways to get no answer are told apart, because callers must act differently: nothing was sent
-(`UnreachableError`: try elsewhere), it was sent and the link went (`OutcomeUnknown`: it may have happened), the
-time ran out (`DeadlineError`; once sent, it may have happened too), or the peer failed (its own error).
+Callers must handle each kind of failure differently. After `UnreachableError` nothing was sent, so a retry is safe.
+After `OutcomeUnknown` (the link was lost) or `DeadlineError`, the call may have taken effect. An error of the remote
+handler is raised again locally.
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ from mesh.rpc.tunnel import RemoteTunnel
 
 
 class LinkWentAway(Exception):
-    """The link closed before the call was put on it; nothing was sent."""
+    """The link closed before the request was queued, so nothing was sent."""
 
 
 async def call_on(link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float) -> ResponseT:
-    """One unary call.
+    """Make a unary call on this link and return the response.
 
     Raises:
-        LinkWentAway: Nothing was sent; another link may do.
-        DeadlineError: No answer in time.
-        OutcomeUnknown: Sent, and the link was lost.
-        FreecloudError: What the handler raised.
+        LinkWentAway: Nothing was sent, so the call can be retried on another link.
+        DeadlineError: No response arrived in time.
+        OutcomeUnknown: The link was lost after the request was sent.
+        FreecloudError: The remote handler raised this error.
     """
     is_bulk = method.lane is Lane.BULK
     parts = method.codec.encode_parts(request) if is_bulk else [method.codec.encode(request)]
@@ -89,7 +89,7 @@ async def _ask_on_link(link: Link, method: Method[Any, Any], payload: bytes, dea
 
 
 async def _ask(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes | None:
-    """By a question; None when too many wait to be sent."""
+    """Send a small request as a single frame and return the reply, or None if the send queue is full."""
     try:
         reply = await link.questions.ask(method.lane, method.name_on_the_wire, payload, remaining_ms(deadline))
     except Unanswered as lost:
@@ -98,13 +98,13 @@ async def _ask(link: Link, method: Method[Any, Any], payload: bytes, deadline: f
 
 
 async def _ask_at_length(link: Link, method: Method[Any, Any], payload: bytes, deadline: float) -> bytes:
-    """By a stream."""
+    """Send a request on a new stream and return the reply."""
     stream = link.open_stream(method.lane, RPC.encode(Call(method.name, remaining_ms(deadline))))
     return await _reply_on(stream, method, payload)
 
 
 async def _reply_on(stream: MuxStream, method: Method[Any, Any], payload: bytes | None = None) -> bytes:
-    """The one message that comes on a stream; after the request, if there is one to be sent."""
+    """Send `payload` on the stream if it is given, read the single reply, and close the stream."""
     try:
         if payload is not None:
             await stream.send(payload, end=True)
@@ -122,7 +122,7 @@ async def _reply_on(stream: MuxStream, method: Method[Any, Any], payload: bytes 
 
 
 class Answers(Generic[ResponseT]):
-    """The answers of a streaming call, in order; an async iterator that ends with them or raises like a call."""
+    """An async iterator over the responses of a streaming call. It raises the same errors as a unary call."""
 
     def __init__(self, stream: MuxStream, method: Method[Any, ResponseT], deadline: float) -> None:
         self._stream = stream
@@ -148,10 +148,10 @@ class Answers(Generic[ResponseT]):
 async def stream_on(
     link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float
 ) -> AsyncIterator[Answers[ResponseT]]:
-    """A streaming call; leaving the block cancels what is still running of it.
+    """Start a streaming call and yield an iterator over its responses. Leaving the block cancels the call.
 
     Raises:
-        LinkWentAway: Nothing was sent; another link may do.
+        LinkWentAway: Nothing was sent, so the call can be retried on another link.
     """
     payload = method.codec.encode(request)
     header = RPC.encode(Call(method.name, remaining_ms(deadline)))
@@ -164,12 +164,12 @@ async def stream_on(
 
 
 async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> RemoteTunnel:
-    """An open tunnel; the deadline is for the opening alone.
+    """Open a byte tunnel to the peer's handler for `kind`. The deadline applies only to opening it.
 
     Raises:
-        LinkWentAway: Nothing was sent; another link may do.
-        DeadlineError: The other end did not accept in time.
-        FreecloudError: Why it refused.
+        LinkWentAway: Nothing was sent, so the tunnel can be opened on another link.
+        DeadlineError: The peer did not accept in time.
+        FreecloudError: The peer refused with this error.
     """
     opening = RPC.encode(OpenTunnel(kind, header, remaining_ms(deadline)))
     with trio.move_on_at(deadline):

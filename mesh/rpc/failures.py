@@ -1,4 +1,4 @@
-"""What becomes of a handler's failure: an error that its caller, here or elsewhere, is told."""
+"""Converts an RPC handler's exceptions to errors for its local or remote caller."""
 
 from __future__ import annotations
 
@@ -14,21 +14,23 @@ AnswerT = TypeVar("AnswerT")
 
 
 def sole_error(error: BaseException) -> FreecloudError:
-    """What a caller is told of a handler's failure: the error of the tree that a nursery wrapped, or what this machine
-    refused, such as a file on a full disk. Anything else is a bug and goes on."""
+    """Reduce a handler's exception or exception group to one `FreecloudError` for the caller.
+
+    An OSError, such as a full disk, becomes a `FailedError`. Any other exception is a bug and is raised again.
+    """
     leaves = [_of_the_tree(leaf) for leaf in leaves_of(error)]
     errors = [leaf for leaf in leaves if isinstance(leaf, FreecloudError)]
     others = [leaf for leaf in leaves if not isinstance(leaf, FreecloudError)]
     if not others:
         return errors[0]
     if all(isinstance(leaf, trio.Cancelled) for leaf in others):
-        # The handler was cancelled from outside while it was failing; nobody waits for its error any more.
+        # The handler was cancelled while it was failing, so no caller is waiting for the error.
         raise others[0]
     raise error
 
 
 async def told(answers: AsyncGenerator[AnswerT, None]) -> AsyncGenerator[AnswerT, None]:
-    """The same answers, and their end as a peer would hear of it."""
+    """Yield a local streaming handler's responses, converting its exceptions as for a remote caller."""
     async with aclosing(answers):
         try:
             async for answer in answers:
@@ -38,7 +40,7 @@ async def told(answers: AsyncGenerator[AnswerT, None]) -> AsyncGenerator[AnswerT
 
 
 def leaves_of(error: BaseException) -> list[BaseException]:
-    """The errors that nurseries wrapped into this one; itself when it is no group."""
+    """Flatten nested exception groups into a list. A plain exception gives a list of one."""
     if not isinstance(error, BaseExceptionGroup):
         return [error]
     return [leaf for each in error.exceptions for leaf in leaves_of(each)]

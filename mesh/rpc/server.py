@@ -1,12 +1,11 @@
-"""What nodes ask of each other: methods with typed messages, a role each, a deadline and a cancellation that travel.
+"""The RPC server: typed methods with role checks, and with deadlines and cancellation propagated from the caller.
 
-A short call is a question and an answer (`mesh.link.unary`). Any other is one stream: OPEN carries the method's name
-and the caller's *remaining* time (clocks of nodes differ), then the request, then one answer or many. Each answer
-begins with a byte that tells an answer from a failure. Errors of the tree travel and are rebuilt at the caller. The
-caller's cancellation travels too, and cancels the handler.
+A small unary call takes one frame each way (`mesh.link.unary`). Other calls use one stream: the OPEN frame carries the
+method name and the caller's *remaining* time (because clocks differ), followed by the request and one or more
+responses. A response's first byte marks success or failure. A `FreecloudError` is sent to the caller and raised there.
 
-Every method names the role that its caller must have. It is looked up in the trust store at each call; a method that
-nobody registered is refused like one that is not allowed (attacks 8 and 9).
+Each method names the role that it requires, which is checked in the trust store on every call. Access is denied by
+default: an unregistered method is refused like a forbidden one.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from mesh.rpc.tunnel import LocalTunnel, RemoteTunnel, Tunnel
 from mesh.security.trust import ROLES_OF_STRANGERS, TrustStore
 
 UNARY_S_MAX = 300.0
-"""No unary call may keep a handler longer, whatever its caller asks for."""
+"""The longest that a unary handler may run, regardless of the caller's deadline."""
 
 Handler = Callable[[Caller, Any], Any]
 PromptHandler = Callable[[Caller, Any, Callable[[Any], None]], None]
@@ -46,25 +45,25 @@ TunnelHandler = Callable[[Caller, bytes, Tunnel], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class RpcStatistics:
-    """Counts since the start."""
+    """The RPC server's counters since the node started."""
 
     served: int
     refused: int
     failed: int
     dropped_notices: int
-    malformed: int  # of those two: it could not be read, or was beyond the decoder's bounds
+    malformed: int  # failed calls and dropped one-way messages that were invalid or exceeded the decoder's limits
     by_method: tuple[tuple[str, int], ...]
-    by_limit: tuple[tuple[str, int], ...]  # of those two again, by the code of the limit that they met
-    late: int  # given up at their deadline
+    by_limit: tuple[tuple[str, int], ...]  # failed calls and dropped messages, by the code of the exceeded limit
+    late: int  # calls that exceeded their deadline
 
 
 class RpcServer:
-    """What this node answers; filled while the node is wired, then constant.
+    """Dispatches incoming RPCs to this node's handlers, which are all registered during startup.
 
     Args:
-        complete: Else whoever asks for what is not registered waits, as long as it cares to, until `complete`.
-        keep_up: Awaited before a peer is answered, but for what is `Method.early`: until this node knows at least what
-            the peer knew when their link was opened.
+        complete: If False, a call to an unregistered method waits for `complete()` or for its own deadline.
+        keep_up: Waits until this node's cluster state is as recent as the caller's was when their link opened. It is
+            awaited before each remote call, except for `Method.early` methods.
     """
 
     def __init__(self, *, complete: bool = True, keep_up: Callable[[Caller], Awaitable[None]] | None = None) -> None:
@@ -86,12 +85,12 @@ class RpcServer:
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT], Awaitable[ResponseT] | AsyncIterator[ResponseT] | None],
     ) -> None:
-        """Answer a method.
+        """Register the handler of a method.
 
         Args:
-            method: Its name may be registered once.
-            handler: UNARY: an async function; STREAM: an async generator function; NOTICE: a plain function, quick.
-                It may raise any error of the tree.
+            method: The method. Each name can be registered only once.
+            handler: An async function for UNARY, an async generator function for STREAM, or a non-blocking plain
+                function for NOTICE. The first two may raise any `FreecloudError`.
         """
         if method.name in self._methods:
             raise AssertionError(f"the method {method.name!r} is registered twice")
@@ -102,12 +101,12 @@ class RpcServer:
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
     ) -> None:
-        """Answer an early unary method without a task for each call, which would cost more than most answers.
+        """Register a fast-path handler that runs inline, because a task per call would cost more than most handlers.
 
         Args:
-            method: As for `register`.
-            handler: Quick; it gives the answer by its third argument, once, then or later, whether or not its caller
-                still waits, or raises an error of the tree before.
+            method: A unary method with `Method.early` set.
+            handler: Must not block. It either raises a `FreecloudError`, or passes the response to its third argument
+                exactly once, now or later, even if the caller has stopped waiting.
         """
         if not method.early or method.shape is not Shape.UNARY:
             raise AssertionError(f"{method.name} cannot be answered promptly")
@@ -121,21 +120,21 @@ class RpcServer:
         self._prompt[method.name] = handler
 
     def register_tunnel(self, kind: str, role: Role, handler: TunnelHandler) -> None:
-        """Answer tunnels of a kind: `handler(caller, header, stream)` owns the stream until it returns.
+        """Register the handler of a tunnel kind. `handler(caller, header, stream)` owns the stream until it returns.
 
-        An error of the tree that it raises before it first uses the stream travels to the opener; later ones break
-        the stream.
+        A `FreecloudError` raised before the handler first uses the stream is sent to the caller. A later one resets the
+        stream.
         """
         if kind in self._tunnels:
             raise AssertionError(f"the tunnel {kind!r} is registered twice")
         self._tunnels[kind] = (role, handler)
 
     def complete(self) -> None:
-        """Everything is registered: what is unknown now is unknown for good."""
+        """Mark registration as finished, so that calls to unknown methods are refused instead of waiting."""
         self._complete.set()
 
     def methods(self) -> tuple[Method[Any, Any], ...]:
-        """Everything registered, in order of registration; tests walk it with every role."""
+        """Return the methods in order of registration. Tests use this to try each method with every role."""
         return tuple(method for method, _ in self._methods.values())
 
     def statistics(self) -> RpcStatistics:
@@ -150,12 +149,12 @@ class RpcServer:
             self._late,
         )
 
-    # From this node itself, without a link.
+    # Local calls, which use no link.
 
     async def call_here(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> ResponseT:
-        """Answer a unary call of this node to itself."""
+        """Handle a unary call from this node to itself."""
         _, handler = self._admit(trust, caller, method.name, Shape.UNARY)
         with trio.move_on_at(caller.deadline):
             try:
@@ -167,7 +166,7 @@ class RpcServer:
     def stream_here(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> AsyncGenerator[ResponseT, None]:
-        """Answer a streaming call of this node to itself."""
+        """Handle a streaming call from this node to itself."""
         _, handler = self._admit(trust, caller, method.name, Shape.STREAM)
         return told(cast(AsyncGenerator[ResponseT, None], handler(caller, request)))
 
@@ -181,7 +180,10 @@ class RpcServer:
         *,
         task_status: trio.TaskStatus[None],
     ) -> None:
-        """Answer a tunnel of this node to itself; started when the handler first uses it, or fails with its error."""
+        """Serve a tunnel from this node to itself.
+
+        The task counts as started when the handler first uses the tunnel. An earlier error is raised to the opener.
+        """
         handler = self._admit_tunnel(trust, caller, kind)
         with trio.move_on_at(caller.deadline) as scope:
 
@@ -208,14 +210,14 @@ class RpcServer:
     def notice_here(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> None:
-        """Take a notice of this node to itself."""
+        """Handle a one-way message from this node to itself."""
         _, handler = self._admit(trust, caller, method.name, Shape.NOTICE)
         handler(caller, request)
 
-    # From a link.
+    # Remote calls.
 
     def take_notice(self, trust: TrustStore, caller: Caller, lane: Lane, payload: bytes) -> None:
-        """Handle a notice; one that is not allowed or not readable is dropped and counted."""
+        """Handle a one-way message. An unauthorized or malformed message is dropped and counted."""
         name = payload[1 : 1 + payload[0]].decode("utf-8", "replace")
         try:
             method, handler = self._admit(trust, caller, name, Shape.NOTICE)
@@ -229,7 +231,7 @@ class RpcServer:
         handler(caller, request)
 
     def take_question(self, trust: TrustStore, peer: Caller, questions: Questions, question: Question) -> None:
-        """Answer a short call: at once if its handler is prompt, else in a task."""
+        """Handle a single-frame unary call: inline if it has a fast-path handler, otherwise in a new task."""
         caller = Caller(peer.node_id, question.deadline)
         prompt = self._prompt.get(question.method)
         if prompt is None:
@@ -242,7 +244,7 @@ class RpcServer:
             questions.answer(question, self._failure(error))
 
     async def answer_on_line(self, trust: TrustStore, node_id: NodeId, question: Question) -> bytes:
-        """What a call comes to that arrived on a line; cancelled when its caller gives it up."""
+        """Handle a call from a bulk connection and return the encoded reply. Cancelled if the caller gives up."""
         caller = Caller(node_id, question.deadline)
         reply = await self._reply_to(trust, caller, question, trio.CancelScope())
         return self._failure(_late(question.method)) if reply is None else reply
@@ -258,7 +260,7 @@ class RpcServer:
     async def _reply_to(
         self, trust: TrustStore, caller: Caller, question: Question, scope: trio.CancelScope
     ) -> bytes | None:
-        """The answer or the failure; None when it took too long, or the scope was cancelled."""
+        """Run a unary handler and return the encoded response or error, or None on timeout or cancellation."""
         scope.deadline = min(caller.deadline, trio.current_time() + UNARY_S_MAX)
         with scope:
             try:
@@ -292,7 +294,7 @@ class RpcServer:
             self._by_limit[error.stable_code] += 1
 
     async def serve(self, trust: TrustStore, node_id: NodeId, stream: MuxStream) -> None:
-        """Answer one stream that a peer opened."""
+        """Serve the call or tunnel on a stream that a peer opened."""
         scope = trio.CancelScope()
         stream.on_broken = scope.cancel
         if stream.broken:
@@ -301,7 +303,7 @@ class RpcServer:
             with scope:
                 await self._answer(trust, node_id, stream)
         except StreamBroken:
-            pass  # the caller cancelled, or its link is gone: there is nobody to tell
+            pass  # the caller cancelled or its link closed, so no error can be sent
         finally:
             stream.close()
 
@@ -390,7 +392,7 @@ class RpcServer:
             await self._fail(stream, error, deadline)
 
     async def _fail(self, stream: MuxStream, error: FreecloudError, deadline: float) -> None:
-        """Tell the caller. What it still sends is dropped when the stream is closed, behind the failure."""
+        """Send an error to the caller. Any further request data is discarded when the stream is closed afterwards."""
         with trio.move_on_at(max(deadline, trio.current_time() + 1.0)):
             await stream.send(self._failure(error), end=True)
 

@@ -1,7 +1,7 @@
-"""A byte tunnel to another node's handler, over a stream of the link: what ingress and `apps exec` run through.
+"""Byte tunnels to a handler on another node, each over one stream of a link. Ingress and `apps exec` use them.
 
-Who answers is named by kind and an opaque header, never by an address, so a tunnel cannot be made to lead elsewhere
-(attack 15). The handler accepts by using the stream; until then its error travels to the opener.
+The target is named by a kind and an opaque header, never by an address, so a tunnel cannot be pointed at an arbitrary
+host. The handler accepts the tunnel by using it. An error that it raises before then is sent to the opener.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ from mesh.link.framing import PAYLOAD_BYTES_MAX
 from mesh.link.link_streams import MuxStream
 from mesh.link.mux_events import ResetReason
 
-_PIPE_CHUNKS = 8  # between two tasks of one node: as many pieces as one of them may run ahead
+_PIPE_CHUNKS = 8  # the number of writes that a local tunnel buffers
 
 
 class Tunnel(Protocol):
-    """A `Stream` that can be closed one way."""
+    """A bidirectional byte stream that supports half-close."""
 
     async def send_all(self, payload: bytes) -> None: ...
 
     async def receive_some(self, bytes_max: int) -> bytes: ...
 
     async def send_eof(self) -> None:
-        """Nothing more follows; receiving goes on."""
+        """Close the sending direction. Receiving continues."""
 
     def spare(self) -> None:
-        """Keep little waiting at this end: it carries a link, whose own lanes say what goes first."""
+        """Minimize buffering at this end, because the tunnel carries a relayed link that prioritizes its own frames."""
 
     async def aclose(self) -> None: ...
 
 
 class RemoteTunnel:
-    """One end of a tunnel over a link.
+    """One end of a byte tunnel to another node.
 
     Args:
-        stream: The stream that carries it.
-        acceptance: What the answering end says before its first use; b"" at the opening end.
+        stream: The multiplexed stream that carries the tunnel.
+        acceptance: The message that the serving end sends before its first use; b"" at the opening end.
     """
 
     def __init__(self, stream: MuxStream, acceptance: bytes = b"") -> None:
@@ -50,7 +50,7 @@ class RemoteTunnel:
         self.opening: trio.CancelScope | None = None  # its deadline holds until the tunnel is accepted
 
     async def accept(self) -> None:
-        """Say to the opener that the tunnel is open; the first use of the stream does so too."""
+        """Confirm to the opener that the tunnel is open. The first send or receive does this implicitly."""
         if not self.accepted:
             self.accepted = True
             if self.opening is not None:
@@ -77,14 +77,14 @@ class RemoteTunnel:
         self._stream.spare()
 
     async def aclose(self) -> None:
-        """Close both ways; what was sent still leaves, and the other end reads an end after it."""
+        """Close both directions. Queued data is still delivered, followed by EOF."""
         self.closed = True
         self._stream.end()
         self._stream.close()
         await trio.lowlevel.checkpoint()
 
     def abort(self) -> None:
-        """Close without sending what is queued; the peer's end breaks."""
+        """Reset the tunnel and discard queued data. The peer gets an error."""
         self.closed = True
         self._stream.reset(ResetReason.FAILED)
 
@@ -124,7 +124,7 @@ class LocalTunnel:
         await self._outgoing.aclose()
 
     def spare(self) -> None:
-        """It is short already."""
+        """Do nothing, because a local tunnel's buffer is already small."""
 
     async def aclose(self) -> None:
         self.close()
@@ -135,7 +135,7 @@ class LocalTunnel:
         self._incoming.close()
 
     def abort(self) -> None:
-        """Close, and have the other end break."""
+        """Close the tunnel so that the other end gets an error instead of EOF."""
         if self._other is not None:
             self._other._broken = True
         self.close()
@@ -148,7 +148,7 @@ class LocalTunnel:
 
 
 def local_tunnel() -> tuple[LocalTunnel, LocalTunnel]:
-    """Both ends of a tunnel within this node."""
+    """Create both ends of an in-process tunnel."""
     there, from_here = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
     back, from_there = trio.open_memory_channel[bytes](_PIPE_CHUNKS)
     one, other = LocalTunnel(there, from_there), LocalTunnel(back, from_here)

@@ -43,7 +43,7 @@ def is_final(error: FreecloudError) -> bool:
 
 
 class PeerPaths:
-    """One peer's path finder, with the tasks that work and wait for it."""
+    """The dialling state for one peer: its addresses, path finder, running attempts and waiting callers."""
 
     def __init__(self, node_id: NodeId, finder: PathFinder) -> None:
         self.node_id = node_id
@@ -62,14 +62,14 @@ class PeerPaths:
 
 
 class Dialer:
-    """Dials peers between `begin` and `end`.
+    """Opens links to peers over the best available path. It is active between `begin` and `end`.
 
     Args:
-        rng: For the jitter of back-offs.
+        rng: The source of back-off jitter.
         dial: Opens a stream to an address.
         dial_private: Whether to dial private and loopback addresses.
-        carry: Adds a link to the table before its first checkpoint, and runs the link to its end.
-        refused: Receives the answer of a peer that refused this node.
+        carry: Adds a link to the table before its first checkpoint, and runs the link until it closes.
+        refused: Called with the error when a peer refuses this node.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class Dialer:
         self._nursery = None
 
     def paths(self, node_id: NodeId) -> PeerPaths:
-        """Return what is known of the paths to a peer."""
+        """Return a peer's dialling state, updated with its current addresses."""
         paths = self._entry(node_id)
         if paths.is_stale:
             paths.is_stale = False
@@ -187,7 +187,7 @@ class Dialer:
             self._wake(paths)
 
     def search(self, node_id: NodeId) -> bool:
-        """Look for a link unless the back-off forbids it. Return whether a search is running."""
+        """Start connecting to a peer unless the back-off forbids it. Return whether attempts are in progress."""
         if self._nursery is None or node_id not in self._peers or self._trust.get(node_id) is None:
             return False
         paths = self.paths(node_id)
@@ -203,7 +203,7 @@ class Dialer:
             self._wake(paths)
 
     def link_changed(self, node_id: NodeId, why: str = "") -> None:
-        """Note that the table may hold another link to this peer, or none; `why` explains the latter."""
+        """Update the peer's path finder after its link opened, was replaced or closed. `why` explains a close."""
         if self._trust.get(node_id) is None:
             return
         paths, link, now = self.paths(node_id), self._links.get(node_id), trio.current_time()
@@ -239,7 +239,7 @@ class Dialer:
         return "" if self.open_webrtc is not None else f"WebRTC is not available on {self._me}"
 
     def _offer_as_relay(self, link: Link) -> None:
-        """Let the searches for other peers use a new link."""
+        """Offer a newly linked node as a relay for the peers that this node is trying to reach."""
         is_gateway = link.hello.node_id in self._bridge.gateways
         for paths in self._peers.values():
             if paths.finder.is_searching:
@@ -250,10 +250,10 @@ class Dialer:
                 self.seen(paths.node_id)
 
     async def link_to(self, node_id: NodeId, deadline: float) -> Link:
-        """Return the link to this node, once there is one.
+        """Return the link to a peer, connecting first if necessary.
 
         Raises:
-            UnreachableError: There is none in time, or the last search has failed and it is too early for another.
+            UnreachableError: No link opened in time, or the last attempt failed and its back-off has not expired.
         """
         while True:
             if (link := self._links.get(node_id)) is not None:
@@ -282,7 +282,7 @@ class Dialer:
             self._nursery.start_soon(self._drive, self._nursery, paths)
 
     async def _drive(self, nursery: trio.Nursery, paths: PeerPaths) -> None:
-        """Carry out the finder's steps for as long as it has a timer."""
+        """Start and cancel connection attempts as the path finder directs, until it has no timer left."""
         try:
             while self._peers.get(paths.node_id) is paths and (peer := self._trust.get(paths.node_id)) is not None:
                 paths.wake_driver = woken = trio.Event()
@@ -347,7 +347,7 @@ class Dialer:
                 await _close(stream)
 
     async def _open(self, node_id: NodeId, path: Path) -> Stream:
-        if self.is_paused(node_id):  # since the attempt was queued
+        if self.is_paused(node_id):  # paused since the attempt was queued
             raise UnreachableError(f"{node_id} is asleep")
         if path.transport is Transport.RELAY:
             return await self._bridge.dial(NodeId(path.target), node_id)
@@ -371,10 +371,10 @@ class Dialer:
         return tls
 
     async def open_line(self, link: Link, boot_nonce: bytes) -> BulkLine:
-        """Open a bulk connection beside a TCP link; the caller's cancel scope is the limit.
+        """Open a bulk connection to a peer that has a TCP link. The caller sets the timeout.
 
         Raises:
-            FreecloudError: None of the peer's TCP addresses leads to it.
+            FreecloudError: The connection failed at all of the peer's TCP addresses.
         """
         error: FreecloudError = UnreachableError("the peer has no known address")
         for path in self.paths(link.hello.node_id).finder.direct:

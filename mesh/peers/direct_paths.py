@@ -11,7 +11,7 @@ from mesh.transports.address import is_url, parse_address
 from mesh.transports.kinds import Transport
 
 WEBSOCKET_HEAD_START_S = 1.0
-"""A WebSocket takes four round trips to open, and five through a proxy."""
+"""A WebSocket attempt's lead over the next path. It takes four round trips to open, and five through a proxy."""
 
 _PRIVATE_NAMES = (".localhost", ".local", ".lan", ".internal", ".home.arpa")
 

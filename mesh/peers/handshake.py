@@ -1,4 +1,4 @@
-"""From a TLS connection to a link: who the other end is, whether it may stay, and what those are told who may not."""
+"""The link handshake that follows TLS: it identifies the peer, and rejects removed and cloned nodes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SENT_AWAY = "link.sent-away"
 
 
 class Greeter:
-    """Greets the other end of connections that were dialled, and of those that others opened."""
+    """Runs the link handshake on inbound and outbound TLS connections."""
 
     def __init__(
         self, trust: TrustStore, links: LinkTable, hello: Callable[[], Hello], config: MuxConfig, batch: Batch
@@ -39,18 +39,18 @@ class Greeter:
     async def greet(
         self, tls: TlsStream, peer: TrustedPeer | None, dialled: bool, transport: Transport, via: str
     ) -> Link:
-        """The exchange of hellos, after which both ends are known; the caller's cancel scope is the limit.
+        """Check the peer's membership, exchange hellos and return the new link. The caller sets the timeout.
 
         Args:
-            tls: After its handshake.
-            peer: The member that it was dialled as, or whose certificate it showed.
+            tls: The established TLS stream.
+            peer: The member that was dialled, or that owns the presented certificate.
             dialled: Whether this side opened the connection.
             transport, via: See `Link`.
 
         Raises:
-            RefusedError: `STRANGER`: no member. `link.sent-away`: it was told why it may not stay.
-            Dismissed: The peer told us so.
-            UnreachableError, ProtocolError: As `exchange_hellos`.
+            RefusedError: The peer is not a member (`STRANGER`), or was rejected with a close reason (`SENT_AWAY`).
+            Dismissed: The peer rejected this node with a close reason.
+            UnreachableError, ProtocolError: See `exchange_hellos`.
         """
         certificate = tls.peer_certificate() or b""
         if peer is None and self._trust.was_removed(certificate):
@@ -79,12 +79,12 @@ class Greeter:
         return self._hello().addresses
 
     def last_word(self, reason: Reason) -> bytes:
-        """The frame that closes a link for good."""
+        """Build the close-reason frame that rejects a peer permanently."""
         mine = self._hello()
         return last_word_frame(LastWord(reason, mine.epoch, mine.ledger_index))
 
     async def _choose_twin(self, tls: TlsStream, new: Hello) -> None:
-        """If another start of this peer lives: let the one go that may not stay (`mesh.link.clones`)."""
+        """Reject one of two live processes that have the same node identity, by the rule in `mesh.link.clones`."""
         old = self._links.get(new.node_id)
         if old is None or same_start(old.hello, new) or not await old.prove(PROOF_S):
             return

@@ -1,19 +1,19 @@
-"""Joining: how a node that nobody knows becomes a member, both sides of it.
+"""The client and server of the join protocol, by which a new node becomes a member.
 
-It runs on the mesh port under an ALPN of its own, where only the server is authenticated:
+It runs on the mesh port under its own ALPN name, and TLS authenticates only the server:
 
     server → joiner   Challenge: a nonce
-    joiner → server   JoinRequest: mesh id, token id, profile, two signatures over all of it, the server's key and nonce
-    server → joiner   JoinWelcome, or JoinRefusal: an error that the joiner shows
+    joiner → server   JoinRequest: mesh id, token id, profile, and two signatures over these, the server's key and nonce
+    server → joiner   JoinWelcome, or JoinRefusal: an error for the user
 
-The joiner checks the server's certificate against the token's pin before it sends a byte. One signature is by the
-key that the token's secret seeds, the other by the joiner's own node key. The secret never travels, and what was
-signed for one server and connection is worth nothing to another.
+The joiner checks the server's certificate against the invite token's pin before it sends anything. It signs with the
+key derived from the token's secret, and with its own node key. The secret is never sent, and the signatures cannot be
+replayed on another server or connection.
 
-Whether the token is worth anything is decided by the ledger alone, behind `AdmissionDesk`. The same joiner asking
-again gets the same answer there, so a joiner whose connection broke simply asks the next member.
+Only the cluster state, through `AdmissionDesk`, decides whether the token is valid. Admission is idempotent, so a
+joiner whose connection broke can retry with the next member.
 
-A node with a join secret first obtains a token by answering the challenge with a SecretRequest; see `join_secret.py`.
+A node with a join secret first obtains a token by sending a SecretRequest; see `mesh.peers.join_secret`.
 """
 
 from __future__ import annotations
@@ -56,20 +56,21 @@ from mesh.transports.stream import Dialler, Stream
 from mesh.versioned import Codec, Limits
 
 CONNECT_S = 3.0
-"""For one TCP address of a pin."""
+"""The timeout for connecting to one TCP address in an invite token."""
 
 ANSWER_S = 8.0
-"""A member's answer, which waits for a quorum: several elections. Then the next member is asked the same, which may be
-on the better side of a cut; a joiner has time for all three that a token names."""
+"""The timeout for one member's response to a join request, which needs a quorum and may span several elections. It
+leaves time to try all three members in a token, one of which may be on the majority side of a partition.
+"""
 
 SIGNING_DOMAIN = b"freecloud-join-1"
 
 COUNTER_MAX = 1 << 48
 LEVEL_MAX = 1 << 16
-"""What no node comes near, and every later sum of it stays exact."""
+"""The upper bound on a joiner's feature level: far above real values, and low enough to keep arithmetic exact."""
 
 REQUEST_BYTES_MAX = 16 * 1024
-WELCOME_BYTES_MAX = 16 * 1024 * 1024  # ten thousand members; only a pinned server is believed that much
+WELCOME_BYTES_MAX = 16 * 1024 * 1024  # ten thousand members; only a pinned server may send this much
 
 _REQUEST = Codec(Limits(total_bytes_max=REQUEST_BYTES_MAX, text_bytes_max=512, bytes_max=1024, items_max=128))
 _REPLY = Codec(
@@ -79,7 +80,7 @@ _REPLY = Codec(
 
 @dataclass(frozen=True, slots=True)
 class JoinProfile:
-    """What a joiner says of itself; what the invite grants is not for it to say."""
+    """A joining node's description of itself. Its privileges come from the invite, not from this profile."""
 
     name: str
     certificate: bytes
@@ -99,11 +100,11 @@ class JoinProfile:
             raise ValueError("expected a 32-byte key, a 16-byte store id and an 8-byte boot nonce")
 
     def check(self) -> None:
-        """Whether every member can live with what this joiner says of itself; a token makes nobody trustworthy.
+        """Validate the profile before it reaches all members, because even an invited node may send bad data.
 
         Raises:
-            UsageError: A name, a zone, a label or an address that cannot be meant.
-            RefusedError: Something else that no honest joiner says.
+            UsageError: A name, zone, label or address is invalid.
+            RefusedError: The boot counter, feature level or certificate is invalid.
         """
         check_name(self.name)
         check_text("zone", self.zone)
@@ -127,7 +128,7 @@ class JoinProfile:
 
 @dataclass(frozen=True, slots=True)
 class VerifiedJoin:
-    """A joiner that proved to hold the token's secret and its own key."""
+    """A join request whose sender has proved that it holds the invite's secret and its own private key."""
 
     token_id: str
     node_id: NodeId
@@ -135,19 +136,22 @@ class VerifiedJoin:
 
 
 class AdmissionDesk(Protocol):
-    """The ledger's side of joining. Its errors travel to the joiner."""
+    """Checks join requests against the cluster state and admits new members. Its errors are sent to the joiner."""
 
     @property
     def mesh_id(self) -> MeshId: ...
 
     async def invite_key(self, token_id: str, deadline: float) -> bytes | None:
-        """The public half of the invite's key; None when there is no such invite."""
+        """Return the invite's public key, or None if there is no such invite."""
 
     async def check(self, request: VerifiedJoin, deadline: float) -> None:
-        """Raise what the ledger is known to say: a spent token costs it nothing, and its holder stays a stranger."""
+        """Raise if the cluster state is already known to reject this request.
+
+        A used-up token thus costs no log entry, and its holder stays under the limits for unauthenticated connections.
+        """
 
     async def admit(self, request: VerifiedJoin, deadline: float) -> bytes:
-        """Admit the joiner; what it needs to know then, opaque here."""
+        """Add the joiner as a member, and return the welcome payload, which is opaque to this package."""
 
 
 @_REPLY.message("join.challenge")
@@ -174,7 +178,7 @@ class SecretRequest:
 
 
 SecretHandler = Callable[[SecretRequest, bytes, Callable[[], None]], Awaitable[bytes]]
-"""Answers a request. It also gets the challenge's nonce, and a function to call once the proof is verified."""
+"""Handles a `SecretRequest`. It also gets the challenge's nonce, and a function to call once the proof is verified."""
 
 
 @_REPLY.message("join.welcome")
@@ -194,7 +198,7 @@ class JoinRefusal:
 
 
 def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_key: bytes, nonce: bytes) -> bytes:
-    """What both signatures are over. It never travels, hence no codec: each field has its length before it."""
+    """Build the bytes that a join request's two signatures cover. They are never sent, so length prefixes suffice."""
     unsigned = _REQUEST.encode(JoinRequest(token_mesh, token_id, profile, b"", b""))
     fields = (token_mesh.encode(), token_id.encode(), profile.public_key, server_key, nonce, unsigned)
     return b"".join(len(field).to_bytes(4, "big") + field for field in fields)
@@ -207,18 +211,17 @@ async def serve_join(
     proved: Callable[[], None],
     by_secret: SecretHandler | None = None,
 ) -> bool:
-    """Answer one joiner; the handshake is over, everything else is judged here.
+    """Run the server side of the join protocol on one connection.
 
     Args:
-        tls: Its connection, not authenticated.
-        desk: None on a node that is not in a mesh yet.
-        identity: Ours, which the token pins.
-        proved: Called once the joiner has proved to hold the secret of a token that may be worth something: it leaves
-            the budget of strangers.
-        by_secret: None on a node without a join secret.
+        tls: An established TLS stream whose client is not authenticated.
+        desk: The join handler, or None if this node is not in a mesh yet.
+        identity: This node's identity, which the token pins.
+        proved: Called once the joiner has proved that it holds a usable token, to free its handshake slot.
+        by_secret: The handler for join secrets, or None if this node has no join secret.
 
     Returns:
-        Whether its request was granted.
+        Whether the request was granted.
     """
     try:
         welcome = await _admit(tls, desk, identity, proved, by_secret)
@@ -291,23 +294,23 @@ async def join(
     dial: Dialler = dial_any,
     progress: Callable[[str], None] = lambda _: None,
 ) -> bytes:
-    """Join by this token through the first of its members that answers.
+    """Join a mesh through the first member in the invite token that responds.
 
     Args:
-        token: As decoded.
-        identity: The joiner's own.
-        profile: What it says of itself.
-        deadline: Absolute trio time for all attempts together.
-        dial: The transport.
+        token: The decoded invite token.
+        identity: This node's identity.
+        profile: This node's description of itself.
+        deadline: The trio time by which all attempts must end.
+        dial: Opens a stream to an address.
         progress: Called with a line for the user while a gateway is slow to respond.
 
     Returns:
-        The welcome, opaque here.
+        The welcome payload, which is opaque to this package.
 
     Raises:
-        InviteRefused: What is wrong with the token.
-        NoQuorumError: A member was reached, and the mesh cannot decide now.
-        UnreachableError: No member was reached. In both cases, asking again is safe.
+        InviteRefused: The token was rejected.
+        NoQuorumError: A member was reached, but the mesh has no quorum. A retry is safe.
+        UnreachableError: No member was reached. A retry is safe.
     """
 
     @asynccontextmanager
@@ -363,7 +366,7 @@ async def exchange(
     request: Callable[[bytes], JoinRequest | SecretRequest],
     reply_bytes_max: int = REQUEST_BYTES_MAX,
 ) -> bytes:
-    """Answer the server's challenge with a request for its nonce, and return the welcome or raise the refusal."""
+    """Read the server's challenge, send `request(nonce)`, and return the welcome payload or raise the refusal."""
     try:
         challenge = _REPLY.decode(await _receive(tls, REQUEST_BYTES_MAX), Challenge)
         await _send(tls, _REQUEST.encode(request(challenge.nonce)))
@@ -412,11 +415,11 @@ async def _send(tls: TlsStream, message: bytes) -> None:
 
 
 async def _tell(tls: TlsStream, message: bytes) -> None:
-    """Send a last message; a joiner that is gone asks again."""
+    """Send the final reply to a joiner. A broken connection is ignored, because the joiner retries."""
     with trio.move_on_after(HANDSHAKE_S):
         try:
             await _send(tls, message)
-            # Wait for it to hang up first: closing now could overtake the message (RST over unread bytes).
+            # Let the joiner close first. Closing with unread bytes sends an RST, which could discard the reply.
             await tls.receive_some(1)
         except trio.BrokenResourceError:
             return

@@ -28,7 +28,7 @@ STAGGER_S = 0.25
 """The head start of each route over the next."""
 
 RETRY_S = 2.0
-"""Between attempts at a gateway that is not ready."""
+"""The pause between attempts at a gateway that is not ready."""
 
 PROGRESS_FIRST_S, PROGRESS_S = 3.0, 10.0
 
@@ -94,7 +94,10 @@ class JoinRace:
             self._scope.cancel()
 
     async def _attempt(self, route: Route) -> bool:
-        """Connect and ask. Return False if another member is being asked, since an idle connection would time out."""
+        """Connect by one route and send the join request.
+
+        Return False if another route's request is in progress, because a connection that waited would time out.
+        """
         async with self._connect(route) as ask:
             if self._turn is not None or self._outcome is not None:
                 return False

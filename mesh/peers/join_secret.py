@@ -37,7 +37,7 @@ _ANSWER = Codec(Limits(total_bytes_max=2048, text_bytes_max=512, bytes_max=1024,
 @_ANSWER.message("join.offer-invite")
 @dataclass(frozen=True, slots=True)
 class InviteOffer:
-    """A member's answer."""
+    """A single-use invite that a member issues to a node that has proved it knows the join secret."""
 
     mesh_id: MeshId
     token_id: str

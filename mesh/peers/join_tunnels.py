@@ -48,5 +48,6 @@ class JoinTunnels:
         return BridgedStream(await self._open_tunnel(node_id, JOIN_TUNNEL, b"", deadline=trio.current_time() + OPEN_S))
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
-        # Anyone can ask a gateway for this tunnel. It counts as a stranger's, apart from the gateway's relayed links.
+        # Any client can ask a gateway for this tunnel, so the handshake limits treat it as an unknown source, separate
+        # from the gateway's relayed links.
         await self._port.accept(BridgedStream(tunnel), f"join via {caller.node_id}", Transport.RELAY, (ALPN_JOIN,))

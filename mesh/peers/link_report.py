@@ -54,10 +54,10 @@ PATHS_LEVEL = URLS_LEVEL
 """The first feature level whose nodes answer `LIST_PATHS`."""
 
 EXPLAINED_MAX = 100
-"""The most peers whose obstacles one report lists. A request for one peer always gets them."""
+"""The most peers for which a report explains why better transports are unused. A single-peer report always does."""
 
 CONNECT_S = 6.0
-"""The time that a request for one peer waits for a link to it."""
+"""How long a path report for a single peer waits for a link to that peer."""
 
 PATHS = Codec(Limits(total_bytes_max=1024 * 1024, text_bytes_max=TEXT_BYTES_MAX, items_max=LINKS_MAX))
 

@@ -21,7 +21,7 @@ from mesh.transports.kinds import Transport
 
 
 class LinkRunner:
-    """The `LinkUser` of all links of a node."""
+    """Runs all links of a node, and passes their requests to the RPC server and their state changes to the dialer."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class LinkRunner:
         self.faults: Counter[str] = Counter()
 
     async def carry(self, link: Link) -> None:
-        """Keep the link in the table for as long as it lives."""
+        """Add a link to the table, run it until it closes, and then remove it."""
         node_id, is_tcp = link.hello.node_id, link.transport is Transport.TCP
         if is_tcp:
             link.lines.open_line = lambda: self._dialer.open_line(link, self._hello().boot_nonce)

@@ -1,4 +1,4 @@
-"""The mesh port: from a connection that anybody may have opened to a link, a line or a joiner's welcome."""
+"""The mesh port, which authenticates inbound connections and serves them as links, bulk connections or joins."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from mesh.transports.tcp import TcpStream
 
 
 class Port:
-    """Serves the connections that others open.
+    """Accepts and authenticates inbound connections from other nodes.
 
     Args:
-        carry: Runs a link to its end.
-        join: Answers a joiner, and calls its second argument once that one has proved to be invited.
-        failed: Told why a connection came to nothing.
+        carry: Runs a link until it closes.
+        join: Serves a joining node, and calls its second argument once that node has proved that it is invited.
+        failed: Called with the error when a handshake fails.
     """
 
     def __init__(
@@ -52,10 +52,10 @@ class Port:
         self._join = join
         self._failed = failed
         self.garbled = 0
-        """Connections that spoke something else than is spoken here."""
+        """The number of connections whose handshake failed with a protocol error."""
 
     async def listen(self, listener: trio.SocketListener) -> None:
-        """Until cancelled; the listener is closed at the end."""
+        """Accept connections until cancelled, and then close the listener."""
         async with trio.open_nursery() as nursery:
             await accept_chosen(
                 listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_socket, sock, place)
@@ -99,7 +99,7 @@ class Port:
         try:
             with place.scope:
                 if sock is not None:
-                    await trio.lowlevel.wait_readable(sock)  # who says nothing costs no TLS
+                    await trio.lowlevel.wait_readable(sock)  # spend nothing on TLS until the client sends data
                 place.progress = Progress.SPOKE
                 tls = TlsStream(stream, self._contexts.server(), server_side=True)
                 await tls.handshake()
@@ -118,7 +118,10 @@ class Port:
             await self._lines.serve(tls, *proven)
 
     async def _prove(self, tls: TlsStream, place: Place, transport: Transport) -> Link | tuple[Link, BulkLine] | None:
-        """A link or a line that is to be served; with anybody else all is done."""
+        """Authenticate a connection by its ALPN protocol, and return the link or bulk connection to serve.
+
+        Return None if nothing is left to do, as after a join request, which is handled here.
+        """
         if tls.protocol() == ALPN_MESH:
             peer = self._trust.by_certificate(tls.peer_certificate() or b"")
             link = await self._greeter.greet(tls, peer, False, transport, place.source)
@@ -129,8 +132,8 @@ class Port:
             self._budget.proved(place, link.hello.node_id)
             return link, line
         if tls.protocol() == ALPN_JOIN:
-            place.scope.deadline = inf  # joining has its own, and tells the joiner when it has passed
+            place.scope.deadline = inf  # the join protocol has its own timeouts, which it reports to the joiner
             await self._join(tls, lambda: self._budget.proved(place))
-        elif not tls.peer_certificate():  # a member of a newer version may well ask
+        elif not tls.peer_certificate():  # a member with a newer version may offer an unknown protocol
             raise ProtocolError("the peer did not offer a supported protocol")
         return None

@@ -20,13 +20,13 @@ SEEN_EVERY_S = 2.0
 """A peer whose datagrams arrive while its port refuses connections is dialled no more often than this."""
 
 SETTLED_S = 5.0
-"""A link that this node dialled and that ends sooner counts as a failed search."""
+"""An outbound link that closes within this time counts as a failed connection attempt."""
 
 STABLE_S = 30.0
-"""A link that is replaced by a worse one sooner is flapping, and the next upgrade waits longer."""
+"""A link that is replaced by a worse transport within this time is flapping, and the next upgrade waits longer."""
 
 UPGRADE_S, UPGRADE_S_MAX = 10.0, 120.0
-"""The pause between upgrades to TCP or WebSocket doubles from the first to the second."""
+"""The bounds of the exponential back-off between attempts to upgrade a link to TCP or WebSocket."""
 
 WEBRTC_DELAY_S = 2.0
 """A relayed link waits this long for either end to dial the other before WebRTC starts its child process."""
@@ -41,7 +41,7 @@ WEBRTC = Path(Transport.WEBRTC)
 
 @dataclass(frozen=True, slots=True)
 class LinkFacts:
-    """The facts about the current link that the machine needs."""
+    """The properties of a peer's current link that `PathFinder` needs."""
 
     transport: Transport
     dialled: bool
@@ -52,7 +52,7 @@ class LinkFacts:
 
 @dataclass(frozen=True, slots=True)
 class Steps:
-    """The actions that the driver must take now."""
+    """The connection attempts that the dialer must cancel and start now, and whether connecting has failed."""
 
     cancel: list[Path]
     start: list[Path]
@@ -60,10 +60,10 @@ class Steps:
 
 
 class PathFinder:
-    """The paths to one peer.
+    """A state machine that decides when to dial one peer, and by which addresses and relays.
 
     Args:
-        rng: For jitter.
+        rng: The source of back-off jitter.
         relays: Returns the relays that may reach the peer now, the best first.
     """
 
@@ -101,12 +101,12 @@ class PathFinder:
             self._race.add(new)
 
     def forget_failures(self) -> None:
-        """End the back-off of searches."""
+        """Reset the back-off, so that the peer can be dialled immediately."""
         self._failures = 0
         self._search_at = self._keep_at = -inf
 
     def search(self, now: float) -> bool:
-        """Begin a search unless one is running or the back-off forbids it. Return whether it began."""
+        """Start trying all paths to the peer, unless already doing so or backing off. Return whether it started."""
         if self.is_searching or now < self._search_at:
             return False
         self.is_searching = True
@@ -116,7 +116,7 @@ class PathFinder:
         return True
 
     def give_up(self) -> None:
-        """End a search without counting it as failed."""
+        """Stop trying to connect, without counting a failure."""
         self.is_searching = False
         self._race.reset()
 
@@ -169,7 +169,7 @@ class PathFinder:
             self._flaps += 1
 
     def link_recovered(self) -> None:
-        """End the search that a silent link began, because the link has answered."""
+        """Stop looking for a replacement, because the silent link has responded again."""
         self.is_searching = False
         self._race.reset()
 
@@ -225,7 +225,7 @@ class PathFinder:
     # Time.
 
     def step(self, now: float) -> Steps:
-        """Fire the timers that are due, and return what to do."""
+        """Fire the timers that are due, and return the connection attempts to start and cancel."""
         if self.is_kept and self._link is None and now >= self._keep_at:
             self.search(now)
         if now >= self._upgrade_at:

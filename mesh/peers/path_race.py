@@ -19,13 +19,13 @@ from mesh.transports.kinds import Transport
 HEAD_START_S = 0.3
 
 CONNECTED_HEAD_STARTS = 3
-"""A path that has connected gets this many more head starts for its handshake, which takes two round trips."""
+"""After a path connects, the next one waits this many more head starts, because the handshake takes two round trips."""
 
 RETRY_S = 2.0
 """While one attempt hangs, a path that has failed is tried again after this time."""
 
 AWAITED_S = 12.0
-"""Callers wait no longer for one attempt. The attempt goes on, because an edge may hold it while its host starts."""
+"""The longest that callers wait for one attempt. It then continues, because a proxy may be starting the peer's host."""
 
 _ORDER = {transport: index for index, transport in enumerate(Transport)}
 
@@ -54,7 +54,7 @@ class _Attempt:
 
 
 class PathRace:
-    """Decides when attempts start. The caller runs them and reports their progress."""
+    """Staggers the connection attempts to one peer. The caller runs them and reports their progress."""
 
     def __init__(self) -> None:
         self._queue: list[Path] = []
@@ -73,12 +73,12 @@ class PathRace:
         self._queue.sort(key=lambda path: path.rank)
 
     def reset(self) -> None:
-        """Forget the failures of the last search, and try none of those paths again."""
+        """Clear the failure counts and cancel the scheduled retries."""
         self._retry_at.clear()
         self._failures.clear()
 
     def keep_only(self, is_wanted: Callable[[Path], bool]) -> list[Path]:
-        """Drop the other paths, and return those whose attempts must be cancelled.
+        """Drop the unwanted paths, and return those whose attempts must be cancelled.
 
         An attempt that has sent its hello is left to finish, because the peer may be using the link already.
         """
@@ -105,7 +105,10 @@ class PathRace:
         return started
 
     def _may_start(self, now: float, path: Path) -> bool:
-        """Each failure lets one more path of its rank run at once, so that many useless relays take little time."""
+        """Return whether a path may start now, given the running attempts that still have a head start.
+
+        Each failure lets one more path of that rank run concurrently, so that many useless relays take little time.
+        """
         ahead = [other.rank for other, attempt in self._running.items() if now < attempt.ahead_until]
         return not any(rank < path.rank for rank in ahead) and ahead.count(path.rank) <= self._failures[path.rank]
 
@@ -136,7 +139,7 @@ class PathRace:
         return path in self._running
 
     def is_over(self, now: float) -> bool:
-        """Return whether nothing is left that is worth waiting for."""
+        """Return whether no path is queued and every running attempt has exceeded `AWAITED_S`."""
         return not self._queue and all(now >= attempt.awaited_until for attempt in self._running.values())
 
     def next_deadline(self, now: float) -> float:

@@ -1,4 +1,4 @@
-"""What `status` and the metrics show of the links."""
+"""Link statistics for `freecloud status` and the metrics."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class PeerStatistics:
     dialled: bool
     age_s: float
     link: MuxStatistics
-    lines: int  # beside the link, both ways (`mesh.link.bulk_pool`)
+    lines: int  # inbound and outbound bulk connections
 
 
 def statistics_of(link: Link, now: float) -> PeerStatistics:
@@ -27,13 +27,13 @@ def statistics_of(link: Link, now: float) -> PeerStatistics:
 class PeersStatistics:
     links: tuple[PeerStatistics, ...]
     strangers: BudgetStatistics
-    strangers_refused: int  # showed a certificate that no member has, or none, or spoke another protocol
+    strangers_refused: int  # connections with an unknown or missing certificate, or a wrong protocol
     dials: int
     dials_failed: int
     joins_admitted: int
     joins_refused: int
     notices_unsent: int
-    carried: int  # links of others through this node, now
-    notices_dropped: int  # of those unsent: their lane's queue was full
-    calls_refused: int  # there were too many at once on their link
-    faults: tuple[tuple[str, int], ...]  # links and lines closed for what came over them, by the error's code
+    carried: int  # links that this node is relaying now
+    notices_dropped: int  # the unsent one-way messages that met a full queue
+    calls_refused: int  # calls over their link's concurrency limit
+    faults: tuple[tuple[str, int], ...]  # links and bulk connections closed for a protocol violation, by error code

@@ -1,8 +1,8 @@
-"""The other members, as this node reaches them: links that are dialled when wanted, and calls over them.
+"""The entry point for communicating with other members: links that are dialled on demand, and RPCs over them.
 
-A link is opened by whoever first has something to say, and kept. There is at most one a peer (`mesh.link.link_table`);
-one port takes members' links and joiners alike, told apart by ALPN. A peer is never trusted for how it was reached:
-only for its certificate, which has to be in the trust store, at the handshake and for as long as the link lives.
+The node that first needs a link opens it, and it then stays open. Each peer has at most one (`mesh.link.link_table`).
+One port serves both members and joining nodes, distinguished by ALPN. Trust never depends on the network path: a peer's
+certificate must be in the trust store at the handshake and for as long as the link is open.
 """
 
 from __future__ import annotations
@@ -50,22 +50,22 @@ from mesh.transports.stream import Dialler, Stream
 
 
 class Peers:
-    """Links to the other members, and the mesh port.
+    """Manages the links to other members, makes RPCs over them, and serves the mesh port.
 
     Args:
-        identity: This node's.
-        trust: The members; after each `update` of it, call `trust_changed`.
-        server: What this node answers.
-        hello: What this node says of itself at the moment.
-        rng: For the jitter of back-offs.
-        desk: Admits joiners; without one they are turned away.
-        on_last_word: Called when a peer has closed a link for good, and said why.
-        on_stranger: Called when either end of a connection was a stranger to the other, which may mean that this
-            node's ledger is behind. The callee limits the rate.
-        dial: The transport.
+        identity: This node's identity.
+        trust: The current members. Call `trust_changed` after each `TrustStore.update`.
+        server: Handles incoming RPCs.
+        hello: Returns this node's current hello message.
+        rng: The source of back-off jitter.
+        desk: The join handler. Without one, joining nodes are refused.
+        on_last_word: Called with the close reason when a peer rejects this node permanently.
+        on_stranger: Called when either end of a connection did not recognize the other, which may mean that this node's
+            cluster state is stale. The callee limits the rate.
+        dial: Opens a stream to an address.
         dial_private: Whether to dial private and loopback addresses. A hosted node does not.
-        config: Of every link.
-        handshakes: Of connections that have not proved whose they are.
+        config: The limits and timeouts of every link.
+        handshakes: The limits on unauthenticated connections.
     """
 
     def __init__(
@@ -151,7 +151,7 @@ class Peers:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serve the mesh port and carry the links until cancelled."""
+        """Serve the mesh port and run the links until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             self._dialer.begin(nursery)
@@ -189,11 +189,11 @@ class Peers:
         self._budget.expect(node_id, addresses)
 
     def peer_seen(self, node_id: NodeId) -> None:
-        """Something was heard of the peer just now: the next attempt need not wait."""
+        """Record a sign that the peer is alive, so that the next connection attempt skips its back-off."""
         self._dialer.seen(node_id)
 
     def reach(self, node_id: NodeId) -> None:
-        """Have a link to this peer as soon as it can be had, though nothing is to be said to it yet."""
+        """Start connecting to a peer in the background, unless it is already linked."""
         if self._links.get(node_id) is None:
             self._dialer.search(node_id)
 
@@ -217,20 +217,23 @@ class Peers:
         return [node_id for node_id in self.members() if not self._is_guest(node_id)]
 
     def linked(self) -> frozenset[NodeId]:
-        """The peers with a link that calls can be made on."""
+        """Return the peers that have an open link."""
         return self._links.linked()
 
     def link_to(self, node_id: NodeId) -> Link | None:
-        """For whoever asks so much that a task a call is too much (`Link.questions`); there is none to a guest."""
+        """Return the open link to a peer, or None if there is none or the peer is untrusted.
+
+        Hot paths use this to call through `Link.questions` without a task per call.
+        """
         return None if self._is_guest(node_id) else self._links.get(node_id)
 
     def hello_of(self, node_id: NodeId) -> Hello | None:
-        """What a linked peer said of itself when the link was opened."""
+        """Return the hello message that a peer sent when its link opened, or None if it is not linked."""
         link = self._links.get(node_id)
         return link.hello if link else None
 
     def rtt_s(self, node_id: NodeId) -> float:
-        """The round trip to a peer in seconds, `inf` when it is not linked or not measured yet."""
+        """Return the round-trip time to a peer in seconds, or `inf` if it is not linked or not measured yet."""
         link = self._links.get(node_id)
         return link.mux.time.rtt_s if link else float("inf")
 
@@ -244,15 +247,15 @@ class Peers:
         return link.transport if link else None
 
     def silent_s(self, node_id: NodeId) -> float:
-        """How long ago something came over the link to a peer, `inf` when it is not linked.
+        """Return the seconds since the last frame from a peer, or `inf` if it is not linked.
 
-        A link on which nobody has anything to say is silent for `MuxConfig.keepalive_s`, and then asks.
+        A healthy idle link is silent for about `MuxConfig.keepalive_s` between pings.
         """
         link = self._links.get(node_id)
         return trio.current_time() - link.mux.time.last_heard if link else float("inf")
 
     def straight_silent_s(self, node_id: NodeId) -> float:
-        """`silent_s`; `inf` also when the link goes through another node, for that says nothing of the way between."""
+        """Return the seconds since the last frame on a direct link to a peer, or `inf` for a relayed link or none."""
         return float("inf") if self.is_relayed(node_id) else self.silent_s(node_id)
 
     def path_status(self, node_id: NodeId) -> PeerPath:
@@ -268,11 +271,11 @@ class Peers:
         await self._dialer.link_to(node_id, deadline)
 
     def watch_links(self) -> AbstractContextManager[trio.MemoryReceiveChannel[LinkEvent]]:
-        """A bounded channel of `LinkOpened`, `LinkClosed` and, for one that lags, `LinksLagged`."""
+        """Subscribe to `LinkOpened` and `LinkClosed` events. A subscriber that falls behind gets `LinksLagged`."""
         return self._links.watch()
 
     def trust_changed(self) -> None:
-        """Close at once every link whose certificate the trust store no longer has (attack 6)."""
+        """Immediately close every link whose certificate is no longer in the trust store."""
         for link in self._links.everyone():
             if self._trust.by_certificate(link.certificate) is None:
                 why = "the peer is no longer a member"
@@ -285,16 +288,16 @@ class Peers:
     async def call(
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> ResponseT:
-        """Ask a peer (or this node itself) and wait for its answer.
+        """Make a unary RPC to a peer, or to this node itself, and return the response.
 
         Args:
-            deadline: Absolute trio time; what is left of it travels with the call.
+            deadline: An absolute trio time. The remaining time is sent with the call.
 
         Raises:
             UnreachableError: Nothing was sent.
-            DeadlineError: No answer in time. Once sent, the call may have happened.
-            OutcomeUnknown: It was sent and the link was lost.
-            FreecloudError: What the handler raised.
+            DeadlineError: No response arrived in time. The call may have taken effect.
+            OutcomeUnknown: The link was lost after the request was sent.
+            FreecloudError: The handler raised this error.
         """
         if node_id == self._identity.node_id:
             return await self._server.call_here(self._trust, Caller(node_id, deadline), method, request)
@@ -310,9 +313,9 @@ class Peers:
     async def stream(
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> AsyncIterator[AsyncIterator[ResponseT]]:
-        """Ask a peer for many answers: `async with peers.stream(…) as answers: async for answer in answers: …`.
+        """Make a streaming RPC, and yield an async iterator over the responses.
 
-        Leaving the block cancels what still runs at the peer. Raises like `call`, here or while iterating.
+        Leaving the block cancels the remote handler. Raises like `call`, on entry or during iteration.
         """
         if node_id == self._identity.node_id:
             answers = self._server.stream_here(self._trust, Caller(node_id, deadline), method, request)
@@ -332,10 +335,10 @@ class Peers:
                     raise
 
     def notify(self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT) -> bool:
-        """Send without waiting for anything; it may be lost.
+        """Send a one-way message without blocking. Delivery is not guaranteed.
 
         Returns:
-            False when it was not sent: no link (then one is being dialled), or too much waits on its lane.
+            False if it was not sent, because the send queue is full or there is no link (which starts a dial).
         """
         if node_id == self._identity.node_id:
             self._server.notice_here(self._trust, Caller(node_id, float("inf")), method, request)
@@ -344,7 +347,7 @@ class Peers:
         return (link is not None and link.notify(method.lane, method.encode_notice(request))) or self._unsent(node_id)
 
     def notify_all(self, peers: Sequence[NodeId], method: Method[RequestT, ResponseT], request: RequestT) -> int:
-        """`notify` each of these other nodes; returns to how many it was not sent."""
+        """Send a one-way message to each of these other nodes, and return the number of failed sends."""
         payload = method.encode_notice(request)
         unsent = 0
         for node_id in peers:
@@ -355,7 +358,7 @@ class Peers:
         return unsent
 
     def _unsent(self, node_id: NodeId) -> bool:
-        """A notice was not sent."""
+        """Count a one-way message that could not be sent, dial the peer if it has no link, and return False."""
         self._notices_unsent += 1
         if (link := self._links.get(node_id)) is None:
             self._dialer.search(node_id)
@@ -366,10 +369,10 @@ class Peers:
     async def open_tunnel(
         self, node_id: NodeId, kind: str, header: bytes, *, deadline: float, for_guests: bool = False
     ) -> Tunnel:
-        """A byte stream to the peer's handler of that kind, once it has accepted; raises like `call`.
+        """Open a byte stream to the peer's handler for `kind`, and wait until it accepts. Raises like `call`.
 
-        The deadline is for the opening alone. The caller closes the tunnel. Only a tunnel that is opened with
-        `for_guests` may lead to an untrusted node.
+        The deadline applies only to opening. The caller closes the tunnel. A tunnel to an untrusted node requires
+        `for_guests`.
         """
         if node_id == self._identity.node_id:
             return await self._open_local_tunnel(kind, header, deadline)
@@ -386,7 +389,7 @@ class Peers:
         return peer is not None and not peer.trusted
 
     def _check_asked(self, node_id: NodeId, for_guests: bool) -> None:
-        """Raises RefusedError before a member that is not trusted is asked what others go by."""
+        """Raise RefusedError if the target is an untrusted node and the request is not allowed for such nodes."""
         if not for_guests and self._is_guest(node_id):
             raise RefusedError(f"this request cannot be sent to untrusted node {node_id}", code="member.untrusted")
 

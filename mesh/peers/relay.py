@@ -1,15 +1,15 @@
-"""The way to a member through another one: for two that do not reach each other, or one that nobody can dial.
+"""Relaying a link through a third member, for two nodes that cannot connect directly.
 
-    this node ── link ── helper ── link ── the peer        a tunnel on each, and through both an ordinary link
+    this node ── link ── relay ── link ── the peer        a tunnel on each link; together they carry an ordinary link
 
-Who is at the other end is proved by its certificate, as on any other way, and the helper carries TLS that it cannot
-open. It is asked for a member by its id, never for an address, so that it leads nowhere else (attack 15). One node
-stands between, never two: a helper uses no relayed link.
+The two ends authenticate each other by certificate as usual, and the relay cannot decrypt their TLS traffic. A request
+names a member id, never an address, so a relay cannot be used to reach other hosts. A path has at most one relay,
+because a relay never forwards over a relayed link.
 
 A trusted node relays to any member. An untrusted node relays only if it is a gateway, and only between trusted nodes.
 
-Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning" (OSDI
-2020), for the layer where it is mended.
+Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning" (OSDI 2020), for
+masking partial partitions at the communication layer.
 """
 
 from __future__ import annotations
@@ -35,35 +35,35 @@ from mesh.transports.kinds import Transport
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses, Stream
 
 BRIDGE = "mesh.bridge"
-"""Asks a node to relay to the member named in the header. If it names the node itself, it is the same as `LANDING`."""
+"""The tunnel kind that asks a node to relay to the member in the header. Naming the node itself acts as `LANDING`."""
 
 LANDING = "mesh.landing"
-"""The second leg, from the relay to the peer's TLS handshake. Nodes below `URLS_LEVEL` do not know it."""
+"""The tunnel kind of the second leg, from the relay to the target. Nodes below `URLS_LEVEL` do not support it."""
 
 OPEN_S = 4.0
 """The limit for one relay to open both legs. A relay without a link to the peer refuses at once."""
 
 NEAREST, TRIED_MAX = 8, 16
-"""One search asks the gateways, the nearest trusted nodes, and a sample of the others up to this total."""
+"""The relays tried for one peer: all gateways, the `NEAREST` closest nodes, and random others up to `TRIED_MAX`."""
 
 CARRIED_MAX, CARRIED_FOR_ONE_MAX = 1024, 64
-"""Links of others through this node at once: enough for every pair of 45 nodes. Each takes three tasks."""
+"""The most links that this node relays, in total (every pair of 45 nodes) and per caller. Each takes three tasks."""
 
 
 class BridgedStream:
-    """A tunnel behind the `Stream` seam."""
+    """Adapts a tunnel to the `Stream` interface, so that it can carry a relayed link."""
 
     def __init__(self, tunnel: Tunnel) -> None:
         tunnel.spare()
         self._tunnel = tunnel
-        self._rest = b""  # what `try_send` took
+        self._rest = b""  # bytes buffered by `try_send`
 
     async def send_all(self, payload: bytes) -> None:
         payload, self._rest = self._rest + payload, b""
         await self._tunnel.send_all(payload)
 
     def losses(self) -> Losses:
-        return Losses()  # the links that it passes see to theirs
+        return Losses()  # the underlying links handle their own packet loss
 
     def try_send(self, payload: bytes) -> bool:
         self._rest += payload
@@ -84,16 +84,16 @@ class BridgedStream:
 
 
 class Bridge:
-    """Both sides of it: asking others for a way, and being one.
+    """Opens connections through other members, and relays connections for them.
 
     Args:
-        me: This node.
-        links: Its links.
-        trust: The members.
-        server: Where the tunnel is registered.
+        me: This node's id.
+        links: This node's links.
+        trust: The current members.
+        server: The RPC server on which to register the relay tunnels.
         rng: Samples the relays of a large mesh.
-        land: Takes a connection that came through a helper, as any that arrives at the mesh port, until its end.
-        reach: Has a straight link to a member as soon as it can be had.
+        land: Serves a connection that arrived through a relay, like one at the mesh port, until it closes.
+        reach: Starts opening a direct link to a member in the background.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class Bridge:
         self._reach = reach
         self._rng = rng
         self.gateways: set[NodeId] = set()  # the peers that have a URL
-        self.carried = 0  # links of others, through this node, now
+        self.carried = 0  # links that this node is relaying now
         self.missed = 0  # requests to relay to a member without a link
         self._carried_for: Counter[NodeId] = Counter()
         server.register_tunnel(BRIDGE, Role.TRUSTED, self._serve)
@@ -139,10 +139,10 @@ class Bridge:
         return Path(Transport.RELAY, relay, untrusted, HEAD_START_S + link.mux.time.allowance_s())
 
     async def dial(self, relay: NodeId, to: NodeId) -> Stream:
-        """Open a stream to this peer's TLS handshake.
+        """Open a byte stream to a peer through a relay. The caller then runs the TLS handshake.
 
         Raises:
-            UnreachableError: The relay does not reach the peer either, or carries too many links.
+            UnreachableError: The relay cannot reach the peer either, or is at its limit.
         """
         what = f"{relay} cannot relay"
         if (link := self._leg(relay)) is None:
@@ -177,7 +177,7 @@ class Bridge:
             raise RefusedError("a node cannot relay a connection to itself")
         if (link := self._leg(wanted)) is None:
             self.missed += 1
-            self._reach(wanted)  # for the next time: in a large mesh not all are linked
+            self._reach(wanted)  # for the next attempt, because a large mesh is not fully connected
             raise UnreachableError(f"it has no direct link to {wanted} either")
         if self.carried >= CARRIED_MAX or self._carried_for[caller.node_id] >= CARRIED_FOR_ONE_MAX:
             why = f"the limit is {CARRIED_MAX}, and {CARRIED_FOR_ONE_MAX} for one node"

@@ -1,39 +1,39 @@
-"""Wrong guesses at a secret, by who made them: after some within a minute each next one has to wait longer."""
+"""Per-client exponential back-off after repeated authentication failures."""
 
 from __future__ import annotations
 
 from math import inf
 
 FORGOTTEN_S = 60.0
-"""After the last wrong guess."""
+"""A client's failures are forgotten this long after its last one."""
 
 DOUBLED_MAX = 10
-"""Times; longer than the longest pause in any case."""
+"""The cap on the back-off exponent. It is high enough to exceed any configured maximum delay."""
 
 
 class Guesses:
-    """Says when somebody may guess again. Who is remembered is bounded: the one who was wrong the longest ago goes.
+    """Counts failed logins per client, and computes when each client may try again.
 
     Args:
-        free_max: Wrong guesses within a minute that cost nothing yet.
-        pause_s_max: The pauses are 1, 2, 4 … seconds, up to this.
-        remembered_max: So many who were wrong.
+        free_max: The number of recent failures after which delays begin.
+        pause_s_max: The maximum delay. Delays are 1, 2, 4 … seconds.
+        remembered_max: The most clients to track. The client whose last failure is oldest is evicted.
     """
 
     def __init__(self, free_max: int, *, pause_s_max: float, remembered_max: int) -> None:
         self._free_max = free_max
         self._pause_s_max = pause_s_max
         self._remembered_max = remembered_max
-        self._wrong: dict[str, tuple[int, float]] = {}  # how often, and when last; the latest is the last
+        self._wrong: dict[str, tuple[int, float]] = {}  # failure count and last time; the most recent client is last
 
     def ready_at(self, who: str, now: float) -> float:
-        """From when on a guess of this one counts; -inf: there is nothing to wait for."""
+        """Return the earliest time at which this client may try again, or `-inf` if it is not throttled."""
         count, last = self._known(who, now)
         doubled = count - self._free_max
         return last + min(self._pause_s_max, 2.0 ** min(doubled, DOUBLED_MAX)) if doubled >= 0 else -inf
 
     def failed(self, who: str, now: float) -> None:
-        """It was wrong."""
+        """Record a failed attempt by this client."""
         count, _ = self._known(who, now)
         self._wrong.pop(who, None)
         self._wrong[who] = (count + 1, now)

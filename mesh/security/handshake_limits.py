@@ -1,6 +1,7 @@
-"""The small budget of connections whose other end has not proved who it is yet (attack 14).
+"""Limits on unauthenticated connections, which protect the mesh port from connection floods.
 
-A full budget shuts nobody out: the connection that promises least gives way (docs/design/mesh.md).
+When all slots are taken, a new connection evicts the one least likely to be legitimate, so idle sockets cannot lock
+members out (docs/design/mesh.md).
 """
 
 from __future__ import annotations
@@ -20,16 +21,16 @@ from mesh.names import NodeId
 from mesh.transports.address import parse_address
 
 HANDSHAKE_S = 5.0
-"""From accept to proof. Nomad 5 s, NATS 2 s, PostgreSQL 60 s."""
+"""The time that an accepted connection has to authenticate. Nomad allows 5 s, NATS 2 s and PostgreSQL 60 s."""
 
 FAILED_S, FAILED_MAX = 30.0, 4096
-"""For so long, and of so many addresses, it is remembered that a connection ended without a proof."""
+"""How long, and for how many source addresses, a failed handshake is remembered."""
 
 LOOPBACK = frozenset(("127.0.0.1", "::1"))
 
 
 class Repute(IntEnum):
-    """What is known of an address."""
+    """The reputation of a source address. Unauthenticated connections with a lower value are evicted first."""
 
     FAILED = 0
     UNKNOWN = 1
@@ -37,11 +38,11 @@ class Repute(IntEnum):
 
 
 PLACES_A_SECOND = {Repute.FAILED: 50, Repute.UNKNOWN: 250}
-"""For all such addresses together. A place may cost a millisecond of TLS; to be refused one costs next to nothing."""
+"""The handshakes per second that all addresses of a reputation share. One may cost 1 ms of TLS; refusing is cheap."""
 
 
 class Progress(IntEnum):
-    """How far a connection has come."""
+    """The stage that an unauthenticated connection has reached: no data yet, data received, or TLS established."""
 
     SILENT = 0
     SPOKE = 1
@@ -58,7 +59,7 @@ class HandshakeLimits:
 @dataclass(frozen=True, slots=True)
 class BudgetStatistics:
     now: int
-    by_limit: tuple[tuple[str, int], ...]  # those that were closed, by the limit's code
+    by_limit: tuple[tuple[str, int], ...]  # refused or evicted connections, by the limit's code
 
     @property
     def refused(self) -> int:
@@ -66,7 +67,7 @@ class BudgetStatistics:
 
 
 class Place:
-    """One connection's. It proves itself within `scope`, which is cancelled when it is late or has to give way."""
+    """An unauthenticated connection's slot. Its handshake runs in `scope`, which a timeout or eviction cancels."""
 
     def __init__(self, source: str, deadline: float) -> None:
         self.source = source
@@ -75,10 +76,10 @@ class Place:
 
 
 class UnauthenticatedBudget:
-    """Gives places to unproven connections; those that get none are closed without a byte.
+    """Allocates slots to unauthenticated connections. A connection that gets none is closed without a reply.
 
-    The limit by address keeps one stranger from using it all up. The loopback has none: behind it stand all nodes of
-    a machine, and whoever can use it could do worse.
+    A per-address limit keeps one client from taking every slot. Loopback is exempt, because all nodes on one machine
+    share it, and a local attacker could do worse anyway.
     """
 
     def __init__(self, limits: HandshakeLimits) -> None:
@@ -89,7 +90,7 @@ class UnauthenticatedBudget:
         self._spent_until = dict.fromkeys(PLACES_A_SECOND, -inf)
         self._listens_at: dict[NodeId, tuple[str, ...]] = {}
         self._came_from: dict[NodeId, str] = {}
-        self._of_members: set[str] | None = None  # those two together, once somebody asks
+        self._of_members: set[str] | None = None  # the cached union of the two above and loopback
         self._refused: Counter[str] = Counter()
 
     def expect(self, member: NodeId, addresses: Iterable[str]) -> None:
@@ -103,13 +104,13 @@ class UnauthenticatedBudget:
         self._of_members = None
 
     def keep_only(self, is_member: Callable[[NodeId], bool]) -> None:
-        """The addresses of those who were removed are like any other."""
+        """Forget the addresses of removed members, so that they lose their priority."""
         self._listens_at = {member: sources for member, sources in self._listens_at.items() if is_member(member)}
         self._came_from = {member: source for member, source in self._came_from.items() if is_member(member)}
         self._of_members = None
 
     def enter(self, address: str) -> Place | None:
-        """A place for a connection from this address, or through the member with this id; None when it gets none."""
+        """Allocate a slot for a connection from an IP address or a relaying member's id. Return None to refuse it."""
         source, now = source_of(address), trio.current_time()
         # All nodes behind a relay may connect at once. Those beyond `address_max` are the first to be evicted.
         share = self.limits.total_max // 2 if source in self._listens_at else 0
@@ -133,7 +134,7 @@ class UnauthenticatedBudget:
         return place
 
     def proved(self, place: Place, member: NodeId | None = None) -> None:
-        """It is this member's, or an invited joiner's, and needs its place no longer."""
+        """Free the slot of a connection that has authenticated, and clear any failure recorded for its address."""
         self._free(place)
         self._failed_until.pop(place.source, None)
         if member is not None and self._came_from.get(member) != place.source:
@@ -141,7 +142,7 @@ class UnauthenticatedBudget:
             self._of_members = None
 
     def leave(self, place: Place) -> None:
-        """It is gone. If it had proved nothing, that is held against its address."""
+        """Free the slot of a connection that did not authenticate, and penalize its address. A no-op after `proved`."""
         if not self._free(place):
             return
         if place.scope.cancelled_caught:
@@ -171,7 +172,7 @@ class UnauthenticatedBudget:
         return Repute.FAILED if now < self._failed_until.get(source, -inf) else Repute.UNKNOWN
 
     def _take_turn(self, repute: Repute, now: float) -> bool:
-        """A token bucket for each repute, as deep as the budget."""
+        """Take a token from this reputation's rate limiter, whose burst is the slot count. Return False if empty."""
         if repute is Repute.MEMBER:
             return True
         rate = PLACES_A_SECOND[repute]
@@ -182,15 +183,20 @@ class UnauthenticatedBudget:
         return True
 
     def _promise(self, place: Place, now: float) -> tuple[Repute, bool, int, Progress]:
-        """The least gives way, and of equals the oldest. The loopback has more than its share only while it is free."""
+        """Return a connection's eviction key. The lowest is evicted first, and the oldest among equals.
+
+        A source that exceeds the per-address limit, as loopback can, gets the worst reputation.
+        """
         crowd = self._crowds[place.source]
         repute = Repute.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)
         return repute, place.progress > Progress.SILENT, -crowd, place.progress
 
 
 def source_of(address: str) -> str:
-    """What a limit by address counts by: of IPv6 the network, for one host has all 2^64 addresses of its own
-    (RFC 4291 §2.5.4). Behind it may stand a household, as behind one address of IPv4."""
+    """Return the key for per-address limits: an IPv4 address, or the /64 prefix of an IPv6 address.
+
+    One host can use a whole /64 (RFC 4291 §2.5.4). Like one IPv4 address, the prefix may also serve a household.
+    """
     if ":" not in address:
         return address
     try:

@@ -1,10 +1,10 @@
-"""Who a node is: an Ed25519 key, the id hashed from it, and a self-signed certificate that carries it.
+"""A node's identity: an Ed25519 key, the node id hashed from it, and a self-signed certificate.
 
-The certificate's dates mean nothing and its name proves nothing: a link accepts exactly the certificates that the
-ledger's active members have, byte for byte. There is no root key, no CA, no expiry, no chain and no CRL.
+The certificate's dates and name are ignored. A link accepts only the exact certificates of the active members in the
+cluster state. There is no root key, CA, expiry, chain or CRL.
 
-The key file is the one secret that a node keeps in clear, because it has to start again unattended, unless
-its owner puts it under a passphrase; every other key at rest is derived from it or sealed to it.
+The key file is the only secret that a node stores unencrypted, so that it can restart unattended; the owner may add a
+passphrase. Every other key at rest is derived from the node key or encrypted to it.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from mesh.security import key_file
 
 KEY_FILE = "node.pem"
 
-# RFC 8410 section 7: an Ed25519 private key as PKCS #8 is this prefix and the 32-byte seed; section 4 gives the
-# public half. What is written by hand here spares the daemon 3 MiB of `cryptography.x509`, and a joiner the time to
-# load them, for one certificate in a node's life.
+# RFC 8410 section 7: an Ed25519 private key in PKCS #8 is this prefix and the 32-byte seed; section 4 gives the public
+# key. A node needs only one certificate, so encoding DER here saves the 3 MiB and the import time of
+# `cryptography.x509`.
 _PKCS8_PREFIX = bytes.fromhex("302e020100300506032b657004220420")
 _SPKI_PREFIX = bytes.fromhex("302a300506032b6570032100")
 
@@ -39,7 +39,7 @@ _COMMON_NAME_OID = bytes.fromhex("0603550403")
 _NOT_BEFORE = b"\x17\x0d000101000000Z"
 _NOT_AFTER = b"\x18\x0f99991231235959Z"
 _NO_AUTHORITY = bytes.fromhex("300c0603551d130101ff04023000")
-"""The extension "basic constraints", critical: this key signs no other certificate."""
+"""The critical X.509 extension "basic constraints", which states that this key is not a CA."""
 
 _PEM_KEY_BEGIN = "-----BEGIN PRIVATE KEY-----"
 _PEM_KEY_END = "-----END PRIVATE KEY-----"
@@ -47,16 +47,16 @@ _PEM_KEY_END = "-----END PRIVATE KEY-----"
 SERIAL_BYTES = 19
 
 CERTIFICATE_BYTES_MAX = 1024
-"""Ours have about 300; what a joiner may make every member keep is bounded."""
+"""The size limit of a node certificate, which every member must store. A normal one has about 300 bytes."""
 
 
 RESTORE = "restore it from a backup; otherwise remove this node from the mesh and join again with a new --home"
-"""The key is nowhere else, and what lies in the home is sealed under it."""
+"""The hint for a corrupt key file. The key has no other copy, and the state directory is encrypted with it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """One node's own key and what others know of it."""
+    """This node's private key, public key, id and certificate."""
 
     node_id: NodeId
     public_key: bytes
@@ -66,30 +66,30 @@ class Identity:
 
     @property
     def seed(self) -> bytes:
-        """Return the private key, for the child process that opens the vault entries that this node keeps."""
+        """The private key, for the child process that decrypts the vault entries stored on this node."""
         return bytes(self._signing_key)
 
     def sign(self, domain: bytes, message: bytes) -> bytes:
-        """The Ed25519 signature of this node over a message of that domain (see `verify_signature`)."""
+        """Sign a message with this node's Ed25519 key. `domain` separates signatures for different purposes."""
         return self._signing_key.sign(_in_domain(domain, message)).signature
 
     def derive_key(self, purpose: str) -> bytes:
-        """A 32-byte key for this node's own data at rest; the same purpose gives the same key, for ever."""
+        """Derive a 32-byte key for this node's data at rest. The same purpose must always give the same key."""
         return hashlib.blake2b(
             purpose.encode(), key=bytes(self._signing_key), person=b"freecloud-rest", digest_size=32
         ).digest()
 
     def derive_pem(self, purpose: str) -> str:
-        """Another key with a certificate, the same for ever: for a process that must not have this node's own."""
+        """Derive a stable key and certificate in PEM format, for a process that must not hold the node's own key."""
         seed = self.derive_key(purpose)
         serial = hashlib.blake2b(seed, person=b"freecloud-serial", digest_size=SERIAL_BYTES).digest()
         return _to_pem(_self_signed(SigningKey(seed), self.node_id, serial), seed)
 
     def open_sealed(self, sealed: bytes) -> bytes:
-        """What `seal_to` sealed to this node.
+        """Decrypt data that `seal_to` encrypted to this node's public key.
 
         Raises:
-            DamagedError: It was sealed to another node, or changed since.
+            DamagedError: The data was encrypted for another node, or was modified.
         """
         try:
             return SealedBox(self._signing_key.to_curve25519_private_key()).decrypt(sealed)
@@ -98,13 +98,12 @@ class Identity:
 
 
 def create_identity(folder: Path, passphrase: bytes = b"", seed: bytes = b"") -> Identity:
-    """A new node: draws the key, makes its certificate, writes both to `folder` before it returns.
+    """Generate a node's key and certificate, and write both durably to `folder`.
 
-    With a passphrase the file is sealed under it, and opens by nothing else. With a seed it gets that key, and the
-    certificate that `certificate_of_seed` returns.
+    A passphrase encrypts the file. A seed is used as the key, with the certificate from `certificate_of_seed`.
 
     Raises:
-        FileExistsError: There is a key already; it is never overwritten.
+        FileExistsError: A key already exists. It is never overwritten.
     """
     path = folder / KEY_FILE
     if path.exists():
@@ -119,14 +118,14 @@ def create_identity(folder: Path, passphrase: bytes = b"", seed: bytes = b"") ->
 
 
 def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
-    """The identity that `create_identity` wrote to this folder.
+    """Load the node's key and certificate from `folder`.
 
-    A key in clear that is loaded with a passphrase is under it from then on.
+    If a passphrase is given and the file is not encrypted, the file is rewritten encrypted.
 
     Raises:
-        MissingError: There is none.
-        RefusedError: It is under a passphrase, and not under this one.
-        DamagedError: The file is not what was written; the certificate and the key must belong together.
+        MissingError: There is no key file.
+        RefusedError: The passphrase is missing or wrong.
+        DamagedError: The file is corrupt, or its certificate does not match its key.
     """
     path = folder / KEY_FILE
     try:
@@ -150,7 +149,7 @@ def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
     if not own:
         raise DamagedError(f"the certificate in {path} does not match its key", hint=RESTORE)
     if not whole:
-        # Links accept a certificate byte for byte: one altered bit would make this node a stranger everywhere.
+        # Peers compare certificates byte for byte, so after one flipped bit they would all reject this node.
         raise DamagedError(f"{path} contains a corrupt certificate", why="its signature is invalid", hint=RESTORE)
     if passphrase and not sealed:
         _write_secret(path, key_file.seal(text, passphrase))
@@ -171,7 +170,7 @@ def pack_certificate(certificate: bytes) -> bytes:
 
 
 def unpack_certificate(packed: bytes) -> bytes:
-    """Reverse `pack_certificate`."""
+    """Rebuild a DER certificate from the output of `pack_certificate`."""
     if len(packed) != 32 + SERIAL_BYTES + 64:
         return packed
     public_key, serial, signature = packed[:32], packed[32:-64], packed[-64:]
@@ -179,7 +178,7 @@ def unpack_certificate(packed: bytes) -> bytes:
 
 
 def verify_signature(public_key: bytes, domain: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether the owner of this key signed the message in that domain; malformed keys and signatures are a no."""
+    """Return whether the signature is valid for this key, signing domain and message. Malformed input gives False."""
     try:
         VerifyKey(public_key).verify(_in_domain(domain, message), signature)
     except (BadSignatureError, ValueError, TypeError):
@@ -188,7 +187,7 @@ def verify_signature(public_key: bytes, domain: bytes, message: bytes, signature
 
 
 def seal_to(public_key: bytes, plaintext: bytes) -> bytes:
-    """Seals to the owner of an Ed25519 key (an X25519 sealed box); only `Identity.open_sealed` opens it."""
+    """Encrypt data to an Ed25519 public key as an X25519 sealed box. `Identity.open_sealed` decrypts it."""
     try:
         return SealedBox(VerifyKey(public_key).to_curve25519_public_key()).encrypt(plaintext)
     except (ValueError, TypeError, CryptoError, RuntimeError) as error:
@@ -196,12 +195,12 @@ def seal_to(public_key: bytes, plaintext: bytes) -> bytes:
 
 
 def certificate_public_key(certificate: bytes) -> bytes:
-    """The Ed25519 key inside a DER certificate, found by walking its structure (RFC 5280 section 4.1).
+    """Extract the Ed25519 public key from a DER certificate (RFC 5280 section 4.1).
 
-    Only what leads to the key is read; signature, names and dates mean nothing to us.
+    The signature, names and dates are not checked.
 
     Raises:
-        ProtocolError: It is no certificate of an Ed25519 key, or larger than `CERTIFICATE_BYTES_MAX`.
+        ProtocolError: The certificate is malformed, has no Ed25519 key, or exceeds `CERTIFICATE_BYTES_MAX`.
     """
     if len(certificate) > CERTIFICATE_BYTES_MAX:
         raise ProtocolError("certificate too large", why=f"the limit is {CERTIFICATE_BYTES_MAX} bytes")
@@ -218,13 +217,12 @@ def certificate_public_key(certificate: bytes) -> bytes:
 
 
 def check_certificate(certificate: bytes, public_key: bytes) -> None:
-    """Whether every member could put this certificate into its trust store, and know its owner by it.
+    """Check that a new member's certificate matches its key, is correctly self-signed, and loads in OpenSSL.
 
-    One that OpenSSL cannot read would keep each of them from building that store: so it is read here, before it is
-    anybody's.
+    Once admitted, a certificate that OpenSSL cannot parse would keep every member from building its trust store.
 
     Raises:
-        ProtocolError: It is of another key, was altered, or cannot be read.
+        ProtocolError: The certificate has another key, was modified, or cannot be parsed.
     """
     if certificate_public_key(certificate) != public_key:
         raise ProtocolError("the certificate does not match the key")
@@ -237,7 +235,7 @@ def check_certificate(certificate: bytes, public_key: bytes) -> None:
 
 
 def _signed_by_itself(certificate: bytes, key: VerifyKey) -> bool:
-    """Whether the signature fits what it is over, which notices any altered bit."""
+    """Return whether the certificate's self-signature is valid, which detects any modified bit."""
     outer, _ = _der_element(certificate, 0x30)
     _, rest = _der_element(outer, 0x30)
     signed = outer[: len(outer) - len(rest)]
@@ -253,7 +251,7 @@ def _signed_by_itself(certificate: bytes, key: VerifyKey) -> bool:
 
 
 def _der_element(encoded: bytes, tag: int) -> tuple[bytes, bytes]:
-    """Content of the first element, which must have this tag, and what follows it; lengths below 64 KiB only."""
+    """Return the content of the first DER element and the bytes after it. It must have `tag` and be under 64 KiB."""
     if len(encoded) < 2 or encoded[0] != tag:
         raise ProtocolError("invalid certificate", why="unexpected structure")
     length, start = encoded[1], 2
@@ -268,7 +266,7 @@ def _der_element(encoded: bytes, tag: int) -> tuple[bytes, bytes]:
 
 
 def _in_domain(domain: bytes, message: bytes) -> bytes:
-    """Length first, so that no message of one domain can be read as a message of another."""
+    """Prefix a message with its signing domain and that domain's length, so that domains cannot be confused."""
     if not 0 < len(domain) < 256:
         raise AssertionError("a signing domain has 1 to 255 bytes")
     return bytes([len(domain)]) + domain + message
@@ -280,7 +278,7 @@ def _identity(signing_key: SigningKey, certificate: bytes, path: Path) -> Identi
 
 
 def _self_signed(key: SigningKey, node_id: NodeId, serial: bytes = b"") -> bytes:
-    """A certificate for the TLS layer to show the key in; its dates are as wide as X.509 can say."""
+    """Build a self-signed certificate that presents the key in TLS and never expires."""
     content = _to_sign(bytes(key.verify_key), node_id, serial or secrets.token_bytes(SERIAL_BYTES))
     return _signed(content, key.sign(content).signature)
 
@@ -305,7 +303,7 @@ def _signed(content: bytes, signature: bytes) -> bytes:
 
 
 def _der(tag: int, *parts: bytes) -> bytes:
-    """One element of DER; lengths below 64 KiB only."""
+    """Encode one DER element, which must be shorter than 64 KiB."""
     content = b"".join(parts)
     length = len(content)
     if length < 0x80:
@@ -330,14 +328,14 @@ def _from_pem(text: str, path: Path) -> tuple[bytes, bytes]:
         if key[: len(_PKCS8_PREFIX)] != _PKCS8_PREFIX or len(key) != len(_PKCS8_PREFIX) + 32:
             raise ValueError("not an Ed25519 key")
         if text != _to_pem(certificate, key[len(_PKCS8_PREFIX) :]):
-            raise ValueError("the file was modified")  # OpenSSL reads it too, and less forgivingly
+            raise ValueError("the file was modified")  # OpenSSL also reads the file, and is stricter
     except ValueError as error:
         raise DamagedError(f"{path} is not a valid key file", why=str(error), hint=RESTORE) from error
     return certificate, key[len(_PKCS8_PREFIX) :]
 
 
 def _write_secret(path: Path, text: str) -> None:
-    """Temp file with mode 0600, fsync, rename, fsync of the folder: the whole file or none."""
+    """Write a file atomically and durably, with mode 0600."""
     temporary = path.with_suffix(".new")
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

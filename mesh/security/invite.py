@@ -1,13 +1,13 @@
-"""The token that `freecloud invite` prints: one line with all that a joiner needs to know.
+"""The invite token that `freecloud invite` prints: one line with everything that a node needs to join.
 
-It names the mesh and the invite, carries a 128-bit secret (the seed of a signing key whose public half is in the
-ledger) and pins the keys and addresses of up to three members. The secret never travels: the joiner signs with it.
-A token with a gateway's URL has format version 2, so that a program without WebSocket links asks for an upgrade.
+It names the mesh and the invite, pins the keys and addresses of up to three members, and carries a 128-bit secret. The
+secret seeds a signing key whose public key is in the cluster state, so the joiner never sends the secret itself. A
+token with a gateway's URL has format version 2, so that a release without WebSocket links asks for an upgrade.
 
     fc1_ base64url( length of body, 2 bytes | body | checksum, 6 bytes )
 
-The checksum guards against slips of the hand, not against enemies: what a token is worth stands in the ledger alone.
-Length and checksum tell a token that was cut off from one that was altered, so that a person learns which it was.
+The length and checksum detect copying mistakes, and let the error distinguish a truncated token from a modified one.
+They give no security: only the cluster state decides whether a token is valid.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mesh.versioned import Codec, Limits
 TOKEN_BYTES_MAX = 1024
 PINS_MAX = 3
 GATEWAYS_MAX = 2
-ADDRESSES_MAX = 4  # a pin: one by name, one each for IPv4 and IPv6, one for the loopback
+ADDRESSES_MAX = 4  # per pinned member: a host name, IPv4, IPv6 and loopback
 SECRET_BYTES = 16
 
 _PREFIX = "fc1_"
@@ -46,7 +46,7 @@ _TOKEN = Codec(Limits(total_bytes_max=TOKEN_BYTES_MAX, text_bytes_max=272, bytes
 
 @dataclass(frozen=True, slots=True)
 class InvitePin:
-    """A member that the joiner may join through, known by key before the first byte."""
+    """A member through which a node can join, with the key and certificate hash that authenticate that member."""
 
     public_key: bytes
     certificate_hash: bytes  # SHA-256 of the DER
@@ -54,7 +54,7 @@ class InvitePin:
 
     @classmethod
     def of(cls, public_key: bytes, certificate: bytes, addresses: Iterable[str]) -> InvitePin:
-        """The pin of a member; of its addresses the first few are kept."""
+        """Build the pin of a member, keeping its first `ADDRESSES_MAX` addresses."""
         return cls(public_key, hashlib.sha256(certificate).digest(), tuple(addresses)[:ADDRESSES_MAX])
 
 
@@ -98,12 +98,12 @@ class InviteToken:
         return tuple(route.address for route in self.routes if is_url(route.address))
 
     def __repr__(self) -> str:
-        """Without the secret, which must not end in a log."""
+        """Describe the token without its secret, which must not appear in logs."""
         return f"InviteToken(mesh_id={self.mesh_id!r}, token_id={self.token_id!r}, pins={len(self.pins)})"
 
 
 def encode_token(token: InviteToken) -> str:
-    """The token as one printable line of at most 1 KiB."""
+    """Encode the token as one printable line of at most 1 KiB."""
     text = _text_of(token)
     if len(text) > TOKEN_BYTES_MAX:
         raise ValueError(f"the invite token has {len(text)} characters; the limit is {TOKEN_BYTES_MAX}")
@@ -168,7 +168,7 @@ def decode_token(text: str) -> InviteToken:
 
 
 def invite_signing_key(secret: bytes) -> SigningKey:
-    """The key that a token's secret stands for; its public half is all that the ledger holds."""
+    """Derive the signing key from an invite's secret. The cluster state stores only the public key."""
     return SigningKey(hashlib.blake2b(secret, digest_size=32, person=b"freecloud-invite").digest())
 
 
@@ -183,7 +183,7 @@ def _check_prefix(text: str) -> None:
 
 
 def _from_base64(text: str) -> bytes:
-    """Strict: one text for one value, so that no altered character can go unnoticed."""
+    """Decode base64url and reject non-canonical text, so that every modified character is detected."""
     usable = text if len(text) % 4 != 1 else text[:-1]
     try:
         raw = base64.b64decode(usable + "=" * (-len(usable) % 4), altchars=b"-_", validate=True)

@@ -1,10 +1,10 @@
-"""A node's key file under a passphrase: what lies on the disk is sealed, what TLS reads lies in memory alone.
+"""Passphrase encryption of a node's key file. The decrypted key exists only in memory.
 
-A key without one stays as it is, in clear under mode 0600, because a node has to start again unattended. With one, the
-file is a salt, the cost of Argon2id, and the PEM text sealed by XSalsa20-Poly1305, in base64 under a heading.
+Without a passphrase the file is plain text with mode 0600, so that the node can restart unattended. With one, it holds
+a format marker, an Argon2id salt and the PEM text encrypted with XSalsa20-Poly1305, all in base64.
 
-OpenSSL takes a certificate and its key from a path alone. So the opened text lives in an anonymous file in memory
-(memfd), whose path in /proc only this process can open; it has no name, and no disk ever sees it.
+OpenSSL loads a certificate and key only from a path. The decrypted text is therefore put into an anonymous in-memory
+file (memfd) of this process, which is opened through /proc and never written to disk.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MAGIC = b"fck1"
 SALT_BYTES = 16
 OPERATIONS = 3
 MEMORY_BYTES = 32 * 1024 * 1024
-"""libsodium's Argon2id at 32 MiB and three passes: 0.1 s at each start, and no more memory than a small host has."""
+"""The memory cost of Argon2id. With three passes it takes 0.1 s at each start, and it fits on a small host."""
 
 PASSPHRASE_BYTES_MAX = 4096
 
@@ -34,7 +34,7 @@ def is_sealed(text: str) -> bool:
 
 
 def seal(text: str, passphrase: bytes) -> str:
-    """The key file's text under this passphrase."""
+    """Encrypt the key file's text with a passphrase."""
     from nacl.secret import SecretBox
 
     salt = secrets.token_bytes(SALT_BYTES)
@@ -44,11 +44,11 @@ def seal(text: str, passphrase: bytes) -> str:
 
 
 def unseal(text: str, passphrase: bytes, path: Path) -> str:
-    """The text that was sealed.
+    """Decrypt the key file's text with a passphrase.
 
     Raises:
-        RefusedError: It needs a passphrase, or another one.
-        DamagedError: The file is not what was written.
+        RefusedError: The passphrase is missing or wrong.
+        DamagedError: The file is malformed.
     """
     from nacl.exceptions import CryptoError
     from nacl.secret import SecretBox
@@ -79,7 +79,7 @@ def unseal(text: str, passphrase: bytes, path: Path) -> str:
 
 
 def in_memory(text: str) -> Path:
-    """A path to this text that only this process can open, for as long as it lives."""
+    """Put text into an anonymous in-memory file, and return a path that is valid only within this process."""
     descriptor = memory_file("freecloud-key")
     rest = text.encode("ascii")
     while rest:

@@ -1,10 +1,10 @@
-"""TLS 1.3 over any stream: `ssl.MemoryBIO` between the machine in OpenSSL and a `Stream`, writes coalesced.
+"""Mutual TLS 1.3 over any `Stream`, using `ssl.MemoryBIO` and coalesced writes.
 
-One call of `send_all` seals all its bytes and hands them over at once; trio's own SSLStream makes a write of each
-record (measured: 2.2 × fewer round trips a second). Both ends show a certificate; which ones are accepted is the
-trust store's business and comes down to equality of bytes.
+`send_all` encrypts all its bytes and writes them together. trio's SSLStream writes each record separately, and was
+measured at 2.2 times fewer round trips per second. The trust store decides which certificates are accepted, by
+comparing their bytes.
 
-A session is never resumed: a resumed one would carry yesterday's answer of the trust store into today.
+Sessions are never resumed, because resumption would reuse an outdated trust decision.
 """
 
 from __future__ import annotations
@@ -31,37 +31,37 @@ _RECORD_BYTES = 16 * 1024
 # machine whose clock starts in 1970, or is set an hour off, keeps its links.
 _NO_CHECK_TIME = 0x200000
 
-_ALERT_S = 1.0  # for the last alert; a peer that does not take it learns by the closing itself
+_ALERT_S = 1.0  # the timeout for sending a fatal alert; a peer that misses it sees the close
 
 STRANGER = "link.stranger"
-"""The code of `RefusedError` when a certificate is not one that the ledger names, on either side."""
+"""The error code when either end of a connection does not recognize the other's certificate as a member's."""
 
 OTHER_HOST = "link.other-host"
-"""What answered at a member's address is not that member."""
+"""The error code when a different machine responds at a member's address."""
 
 REFUSALS = frozenset({"TLSV1_ALERT_UNKNOWN_CA", "SSLV3_ALERT_BAD_CERTIFICATE", "SSLV3_ALERT_CERTIFICATE_UNKNOWN"})
-"""How OpenSSL names a peer's alert that our certificate is not accepted."""
+"""OpenSSL's names for the alerts with which a peer rejects this node's certificate."""
 
 
 class TlsContexts:
-    """The TLS library's view of this node's identity and trust store, kept up with the members."""
+    """Builds `SSLContext` objects from this node's identity and trust store, and follows membership changes."""
 
     def __init__(self, identity: Identity, trust: TrustStore) -> None:
         self._identity = identity
         self._trust = trust
         self._server: ssl.SSLContext | None = None
-        self._known: frozenset[bytes] = frozenset()  # to that context
+        self._known: frozenset[bytes] = frozenset()  # the certificates loaded into `_server`
         self._generation = -1
 
     def server(self) -> ssl.SSLContext:
-        """For connections that others open, of members and joiners alike: a certificate is asked for, not required.
+        """Return the context for inbound connections. A client certificate is optional, because joiners have none.
 
-        OpenSSL takes half a millisecond to read a certificate: with a thousand members a context that was made anew for
-        each joiner would hold up the heartbeats of every node for longer than a leader may be silent.
+        New certificates are added to the existing context. OpenSSL takes 0.5 ms to load each, so with a thousand
+        members, rebuilding it on every join would stall all nodes for longer than the election timeout.
         """
         if self._server is None or self._generation != self._trust.generation:
             certificates = frozenset(self._trust.certificates())
-            if self._server is None or self._known - certificates:  # nothing can be taken out of one
+            if self._server is None or self._known - certificates:  # a context cannot drop certificates
                 self._server, self._known = self._new_server(), frozenset()
             if new := sorted(certificates - self._known):
                 self._server.load_verify_locations(cadata=b"".join(new))
@@ -78,10 +78,9 @@ class TlsContexts:
         return context
 
     def dial(self, certificate: bytes, *, protocol: str = ALPN_MESH) -> ssl.SSLContext:
-        """For a connection to the one member that has this certificate.
+        """Build a client context that accepts only this member's certificate.
 
-        It costs a millisecond and lives for one dial: a context that trusted every member would hold all their
-        certificates a second time.
+        It takes a millisecond and is used for one dial. A shared context would hold a second copy of every certificate.
         """
         context = _context(ssl.PROTOCOL_TLS_CLIENT)
         context.verify_mode = ssl.CERT_REQUIRED
@@ -91,10 +90,10 @@ class TlsContexts:
         return context
 
     def _load_own(self, context: ssl.SSLContext) -> None:
-        """Have this node's key and certificate shown; OpenSSL reads them from a file.
+        """Load this node's key and certificate from their file into the context.
 
         Raises:
-            UnreachableError: There is no descriptor for it: the link fails, and not the node.
+            UnreachableError: No file descriptor is available. This fails only the connection, not the node.
         """
         try:
             context.load_cert_chain(self._identity.pem_path)
@@ -107,7 +106,7 @@ class TlsContexts:
 
 
 def join_context() -> ssl.SSLContext:
-    """For a joiner, who has no certificate that anyone knows and checks the server's against the token's pin."""
+    """Build a joining node's client context. It verifies nothing, so the caller must check the server's certificate."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols([ALPN_JOIN])
@@ -124,27 +123,27 @@ def _context(protocol: ssl._SSLMethod) -> ssl.SSLContext:
 
 
 class _EndedError(Exception):
-    """The peer has said that it sends no more."""
+    """Stops the receive loop when the peer has closed the TLS session."""
 
 
 class TlsStream:
-    """A `Stream` whose bytes are sealed. Use it after `handshake` has returned."""
+    """A `Stream` encrypted with TLS. Call `handshake` before using it."""
 
     def __init__(self, stream: Stream, context: ssl.SSLContext, *, server_side: bool, host: str | None = None) -> None:
         self._stream = stream
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side, server_hostname=host)
-        self._has_left = True  # a record that was read in part, perhaps: to ask OpenSSL lets go of the interpreter
-        self.refused = False  # the peer has said that it does not accept our certificate
+        self._has_left = True  # a record may be partly read; tracked here because asking OpenSSL releases the GIL
+        self.refused = False  # the peer has sent an alert that rejects this node's certificate
 
     async def handshake(self) -> None:
-        """Agree on keys; the caller's cancel scope is the limit.
+        """Run the TLS handshake. The caller sets the timeout.
 
         Raises:
-            RefusedError: With the code `STRANGER`: the peer showed a certificate that is not accepted.
+            RefusedError: A certificate was rejected. The code is `STRANGER` or `OTHER_HOST`.
             UnreachableError: The connection ended.
-            ProtocolError: It is not TLS 1.3 that the peer speaks.
+            ProtocolError: The peer does not speak TLS 1.3.
         """
         try:
             while not self._step():
@@ -162,7 +161,7 @@ class TlsStream:
             raise _translated(error, server_side=self._tls.server_side) from error
 
     def _step(self) -> bool:
-        """Go on with the handshake as far as the received bytes reach; True when it is complete."""
+        """Advance the handshake with the bytes received so far, and return whether it is complete."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -170,20 +169,20 @@ class TlsStream:
         return True
 
     def peer_certificate(self) -> bytes | None:
-        """The peer's certificate (DER); None when it showed none. That it has the key was proved."""
+        """Return the peer's DER certificate, or None. The handshake has proved that the peer holds its key."""
         return self._tls.getpeercert(binary_form=True)
 
     def protocol(self) -> str | None:
-        """The ALPN name that both agreed on."""
+        """Return the negotiated ALPN protocol."""
         return self._tls.selected_alpn_protocol()
 
     async def send_all(self, payload: bytes) -> None:
         self.seal(payload)
-        # Also of nothing: the stream may still hold the rest of what `try_send` gave it.
+        # Send even if the payload is empty, to flush what `try_send` left in the stream.
         await self._stream.send_all(self._outgoing.read())
 
     def seal(self, payload: bytes | memoryview) -> None:
-        """Have it leave with the next `send_all`, be that of nothing."""
+        """Encrypt and buffer data. The next `send_all` sends it, even if its own payload is empty."""
         try:
             self._seal(payload)
         except ssl.SSLError as error:
@@ -199,7 +198,7 @@ class TlsStream:
             else:
                 self._seal(payload)
         except ssl.SSLError:
-            return False  # the next `send_all` meets it again, and tells
+            return False  # the next `send_all` hits the same error and raises it
         return self._stream.try_send(self._outgoing.read())
 
     def _seal(self, payload: bytes | memoryview) -> None:
@@ -209,10 +208,10 @@ class TlsStream:
                 written += self._tls.write(view[written:])
 
     async def receive_some(self, bytes_max: int) -> bytes:
-        """At least one byte, or b"" at the end.
+        """Return at least one decrypted byte, or b"" at EOF.
 
-        Nothing is sent from here, so a peer that never reads cannot stop our reading: what TLS wants to answer
-        (a key update) leaves with the next `send_all`.
+        This never writes, so a peer that does not read cannot block it. TLS replies, such as a key update, are sent
+        with the next `send_all`.
         """
         while True:
             if self._incoming.pending or self._incoming.eof or self._has_left:
@@ -239,7 +238,7 @@ class TlsStream:
             await self._stream.receive_each(opened)
 
     def _open(self, bytes_max: int) -> bytes | None:
-        """What of that which has come can be read by now; None: a part of a record."""
+        """Decrypt buffered input. Return None if the next TLS record is incomplete, or b"" at EOF."""
         try:
             received = self._tls.read(bytes_max)
         except ssl.SSLWantReadError:
@@ -257,9 +256,7 @@ class TlsStream:
         return trio.BrokenResourceError(f"TLS failed: {error.reason}")
 
     def carry_bulk(self) -> BulkStream | None:
-        """The stream below, for what is sealed in another way once both ends know each other
-        (`mesh.link.bulk_conn`).
-        """
+        """Return the raw stream below TLS for `mesh.link.bulk_conn`, which encrypts by itself; None if unsupported."""
         return self._stream.carry_bulk()
 
     async def aclose(self) -> None:

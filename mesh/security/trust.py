@@ -1,8 +1,7 @@
-"""Whom this node accepts on a link: the certificates of the active members in its copy of the ledger.
+"""The trust store: the certificates of the active members in this node's copy of the cluster state.
 
-A certificate is matched byte for byte, never by a name inside it, so another certificate under a member's name is
-a stranger's. Whoever owns the ledger feeds `update`; every change raises `generation`, from which the TLS contexts
-know that they are out of date.
+Certificates are matched byte for byte, never by name, so another certificate with a member's name is rejected. The
+owner of the cluster state calls `update`. A change increases `generation`, which invalidates the TLS contexts.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from mesh.names import NodeId, Role
 
 @dataclass(frozen=True, slots=True)
 class TrustedPeer:
-    """A member that may open a link, as the ledger describes it now."""
+    """A member that may open a link, as currently recorded in the cluster state."""
 
     node_id: NodeId
     public_key: bytes
@@ -23,7 +22,7 @@ class TrustedPeer:
     name: str
     trusted: bool
     voter: bool
-    boot_nonce: bytes = b""  # of its start that the ledger names
+    boot_nonce: bytes = b""  # identifies the boot that the cluster state records for this node
     may_sleep: bool = False  # it is not dialled until `Peers.set_paused` allows that
 
 
@@ -31,38 +30,38 @@ ROLES_OF_STRANGERS = (Role.ANYONE,)
 
 
 def _roles_of(peer: TrustedPeer) -> tuple[Role, ...]:
-    """A tuple: to look into a set of them would take a call for its hash."""
+    """Return a member's roles. A tuple is faster to search than a set, because hashing an enum costs a Python call."""
     if not peer.trusted:
         return Role.ANYONE, Role.MEMBER
     return (*Role,) if peer.voter else (Role.ANYONE, Role.MEMBER, Role.TRUSTED)
 
 
 class TrustStore:
-    """The members of this moment; asked at every handshake and at every call, never remembered by a link."""
+    """The current members' certificates and roles. Every handshake and RPC consults it; links cache nothing."""
 
     def __init__(self, peers: Iterable[TrustedPeer] = ()) -> None:
         self._by_id: dict[NodeId, TrustedPeer] = {}
         self._by_certificate: dict[bytes, TrustedPeer] = {}
         self.roles: dict[NodeId, tuple[Role, ...]] = {}
-        """What each member is, for who asks at every message; others are `ROLES_OF_STRANGERS`."""
+        """Each member's roles, exposed for fast per-message checks. Non-members have `ROLES_OF_STRANGERS`."""
         self._removed: frozenset[bytes] = frozenset()
         self._generation = 0
         self.update(peers)
 
     @property
     def generation(self) -> int:
-        """Rises whenever the set of accepted certificates changes."""
+        """A counter that increases whenever the set of accepted certificates changes."""
         return self._generation
 
     def update(self, peers: Iterable[TrustedPeer], removed: Iterable[bytes] = ()) -> frozenset[NodeId]:
-        """Replace the members by these.
+        """Replace the set of members.
 
         Args:
             peers: The active members.
-            removed: The certificates of removed ones: they are told so (`mesh.link.close_reason`), and nothing else.
+            removed: The certificates of removed members, which get only a close reason (`mesh.link.close_reason`).
 
         Returns:
-            Those whose old certificate is no longer accepted: removed, or with another certificate now.
+            The nodes whose previous certificate is no longer accepted, because it was removed or replaced.
         """
         fresh = {peer.node_id: peer for peer in peers}
         certificates = {peer.certificate: peer for peer in fresh.values()}
@@ -79,28 +78,28 @@ class TrustStore:
         return gone
 
     def by_certificate(self, certificate: bytes) -> TrustedPeer | None:
-        """The member with exactly this certificate."""
+        """Return the member with exactly this certificate, or None."""
         return self._by_certificate.get(certificate)
 
     def was_removed(self, certificate: bytes) -> bool:
-        """Whether it is a removed member's: such a one may be told so."""
+        """Return whether the certificate belongs to a removed member, which may be informed of its removal."""
         return certificate in self._removed
 
     def get(self, node_id: NodeId) -> TrustedPeer | None:
-        """The member with this id."""
+        """Return the member with this id, or None."""
         return self._by_id.get(node_id)
 
     def role_ok(self, node_id: NodeId, role: Role) -> bool:
-        """Whether this node is at least that. Unknown nodes are nothing, and what is not listed here is refused."""
+        """Return whether a node has this role or a higher one. Non-members have only `Role.ANYONE`."""
         return role in self.roles.get(node_id, ROLES_OF_STRANGERS)
 
     def certificates(self) -> tuple[bytes, ...]:
-        """Every certificate whose holder may prove that it has the key, for the TLS library.
+        """Return the certificates that may complete a TLS handshake, including those of removed members.
 
-        That is all it proves: `by_certificate` says who is a member.
+        A handshake proves only possession of the key. `by_certificate` decides membership.
         """
         return (*self._by_certificate, *sorted(self._removed))
 
     def members(self) -> tuple[NodeId, ...]:
-        """Everyone who may open a link."""
+        """Return the ids of all active members."""
         return tuple(self._by_id)

@@ -1,7 +1,7 @@
-"""What a node may say of itself, wherever it is said: by its owner's settings, by a joiner, by a gossiped record.
+"""Validation of node names, labels and addresses, whether they come from settings, a join request or gossip.
 
-Names go into terminals, host names, paths and other people's scripts; addresses are dialled by every member. So both
-have one form, checked here and nowhere else. Everything here is pure; the errors say what is wrong and how it is right.
+Names end up in terminals, host names, paths and scripts, and every member dials the addresses. Their syntax is
+therefore defined only here. The functions are pure, and their errors describe the valid form.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from mesh.errors import UsageError
 
 NAME_CHARS_MAX = 40
 NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
-"""A DNS label (RFC 1035) with room for the number that makes it unique."""
+"""A node name: a DNS label (RFC 1035), short enough to leave room for a numeric suffix that makes it unique."""
 
 NODE_ID = re.compile(r"[a-z2-7]{26}")
-"""What a node's id looks like: a name of that form would make another node's id ambiguous."""
+"""The syntax of a node id. Node names must not match it, because they could be mistaken for ids."""
 
 LABEL_KEY = re.compile(r"[A-Za-z0-9._/-]{1,63}")
 TEXT_CHARS_MAX = 63
@@ -28,7 +28,7 @@ _HOST_PART = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)")
 
 
 def check_name(name: str) -> str:
-    """Raises UsageError unless this can be a node's name."""
+    """Return the name if it is a valid node name, or raise UsageError."""
     if not NAME.fullmatch(name):
         raise UsageError(
             f"invalid node name {name[:80]!r}",
@@ -41,14 +41,14 @@ def check_name(name: str) -> str:
 
 
 def check_text(what: str, text: str) -> str:
-    """Raises UsageError unless this is a short text that can be shown."""
+    """Return the text if it is short and printable, or raise UsageError."""
     if len(text) > TEXT_CHARS_MAX or not text.isprintable():
         raise UsageError(f"the {what} must be at most {TEXT_CHARS_MAX} printable characters", hint=f"set --{what}")
     return text
 
 
 def check_labels(labels: Iterable[tuple[str, str]]) -> None:
-    """Raises UsageError unless these can be a node's labels."""
+    """Raise UsageError unless these are valid node labels."""
     pairs = list(labels)
     if len(pairs) > LABELS_MAX:
         raise UsageError(f"a node can have at most {LABELS_MAX} labels", why=f"got {len(pairs)}")
@@ -63,7 +63,7 @@ def check_labels(labels: Iterable[tuple[str, str]]) -> None:
 
 
 def labels_of(texts: Iterable[str]) -> dict[str, str]:
-    """The labels that were written as key=value."""
+    """Parse and validate labels written as KEY=VALUE."""
     pairs: dict[str, str] = {}
     for text in texts:
         key, separator, value = text.partition("=")
@@ -75,7 +75,7 @@ def labels_of(texts: Iterable[str]) -> dict[str, str]:
 
 
 def check_address(address: str) -> str:
-    """Raises UsageError unless this is HOST:PORT that can be dialled: a name, an IPv4, or an IPv6 in brackets."""
+    """Return the address if it is a valid HOST:PORT, with an IPv6 host in brackets, or raise UsageError."""
     host, separator, port = address.rpartition(":")
     if not separator or not (port.isascii() and port.isdigit() and len(port) < 6) or not 0 < int(port) < 65536:
         raise UsageError(
@@ -89,7 +89,7 @@ def check_address(address: str) -> str:
 
 
 def is_host(host: str) -> bool:
-    """Whether a resolver can be asked for this: an IP address, or a DNS name."""
+    """Return whether this is a valid DNS name, IPv4 address or bracketed IPv6 address."""
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     try:
         version = ipaddress.ip_address(bare).version

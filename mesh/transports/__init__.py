@@ -1,5 +1,5 @@
-"""How two nodes get a byte stream between them; who the peer *is* never depends on it (DESIGN idea 4).
+"""Transports, which provide byte streams between nodes. A peer's identity never depends on the transport.
 
-Entry: `stream.Stream`, the seam, and `stream.Dialler`. `tcp` is the first transport; each one passes the shared suite
-in `tests/unit/mesh/stream_suite.py`. A transport must never know of keys, members or messages.
+`mesh.transports.stream` defines the interface, and `mesh.transports.dial` chooses TCP or WebSocket for an address. Each
+transport must pass `tests/unit/mesh/stream_suite.py`, and must know nothing of keys, members or messages.
 """

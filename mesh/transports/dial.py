@@ -17,7 +17,7 @@ sooner loses that error."""
 
 
 class GatewayNotReadyError(UnreachableError):
-    """The edge is there, but the gateway behind it does not serve the request yet. A later attempt may succeed."""
+    """The reverse proxy responded, but the gateway node behind it is not serving yet. A later attempt may succeed."""
 
 
 async def dial_any(address: str) -> Stream:

@@ -14,7 +14,7 @@ from mesh.errors import UnreachableError
 from mesh.transports.ws_refusals import SIGN_IN, Cause
 
 HASHED_NAMES_MIN = 50
-"""A directory with this many hashed names is taken to hold the whole system store."""
+"""A CA directory with this many OpenSSL hash-named files is assumed to hold the whole system trust store."""
 
 _HASHED_NAME = re.compile(r"[0-9a-f]{8}\.[0-9]+")
 _WRONG_NAME = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH, X509_V_ERR_IP_ADDRESS_MISMATCH

@@ -1,4 +1,4 @@
-"""The seam between a link and whatever carries its bytes: TCP now, other transports behind the same methods."""
+"""The byte-stream interface that every transport implements and that links run on."""
 
 from __future__ import annotations
 
@@ -9,69 +9,70 @@ RECEIVE_BYTES = 64 * 1024
 
 
 class Losses(NamedTuple):
-    """What a transport knows of its way; zeroes where it knows nothing."""
+    """A connection's packet loss count and minimum round-trip time. Unknown values are zero."""
 
-    lost: int = 0  # packets sent anew, less those that arrived twice, for whatever reason: only its changes tell
+    lost: int = 0  # retransmissions minus reported duplicates; only changes are meaningful
     rtt_s_min: float = 0.0
 
 
 class Stream(Protocol):
-    """Bytes in order, both ways, between two ends.
+    """An ordered, bidirectional byte stream.
 
-    One task may send while another receives; two may not do the same at once. After `aclose` both methods raise
-    `trio.ClosedResourceError`; when the other end or the way to it breaks they raise `trio.BrokenResourceError`.
-    There is deliberately no time limit here: the caller's cancel scope is the only deadline.
+    One task may send while another receives, but two may not send, or receive, concurrently. Both operations raise
+    `trio.ClosedResourceError` after `aclose`, and `trio.BrokenResourceError` if the connection breaks. There are
+    deliberately no timeouts; callers use cancel scopes.
     """
 
     async def send_all(self, payload: bytes) -> None:
-        """Hand all bytes over; returns when they have left this process, and never buffers without bound."""
+        """Send all bytes, and return once they have left this process. Buffering is bounded."""
 
     def try_send(self, payload: bytes) -> bool:
-        """Take a little to send without waiting, while no task is in `send_all`; True when all of it has left.
+        """Send a small payload without blocking, and return whether all of it was sent.
 
-        What has not leaves ahead of the next `send_all`, which the caller owes; that also tells of what is broken.
+        No task may be in `send_all`. After False, the caller must call `send_all`, which flushes the buffered remainder
+        first and raises any connection error.
         """
 
     async def receive_some(self, bytes_max: int) -> bytes:
-        """At least one byte, or b"" when the other end sends no more."""
+        """Return at least one byte, or b"" at EOF."""
 
     async def receive_each(self, take: Callable[[bytes], None]) -> None:
-        """Have all that arrives taken at once, piece by piece; returns when the other end sends no more.
+        """Pass received data to `take` as it arrives, until EOF.
 
-        `take` may be called outside of any task: it waits for nothing. What it raises is raised here.
+        `take` must not block, and may be called outside any trio task. Its exceptions are raised here.
         """
 
     def losses(self) -> Losses:
-        """As of now."""
+        """Return the connection's current packet loss statistics."""
 
     def carry_bulk(self) -> BulkStream | None:
-        """This stream, which from now on takes as much at a time as there is room for: nothing here is urgent.
+        """Tune this stream for throughput instead of latency, and return it as a `BulkStream`.
 
-        None when it is not for that: it goes through another node, or has one of the last descriptors.
+        Return None if it is not a direct TCP connection, or if it uses one of the reserved file descriptors.
         """
 
     async def aclose(self) -> None:
-        """Close at once, both ways; what was handed over before may still arrive. Closing twice is fine."""
+        """Close both directions immediately. Data already sent may still arrive. Closing twice is harmless."""
 
 
 class BulkStream(Stream, Protocol):
-    """One that large messages pass."""
+    """A `Stream` for large messages, which can receive directly into the caller's buffer."""
 
     async def send_all(self, payload: bytes | memoryview) -> None: ...
 
     async def receive_into(self, room: memoryview) -> int:
-        """As `receive_some`, into this room; returns how much of it is filled, 0 at the end.
+        """Receive into the buffer, and return the number of bytes, or 0 at EOF.
 
-        What is there already is taken without a turn of the loop: whoever reads message after message sees to that.
+        This does not yield to the event loop if data is available, so a caller that reads in a loop must yield itself.
         """
 
 
 class Dialler(Protocol):
-    """A transport, as the one who opens a connection sees it."""
+    """A function that opens an outbound byte stream to an address."""
 
     async def __call__(self, address: str) -> Stream:
-        """A stream to whoever listens at this address.
+        """Connect to the address and return the stream.
 
         Raises:
-            UnreachableError: Nobody does, or the address makes no sense.
+            UnreachableError: The connection failed, or the address is invalid.
         """

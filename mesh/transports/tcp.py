@@ -1,4 +1,4 @@
-"""TCP behind the `Stream` seam."""
+"""The TCP implementation of `Stream`."""
 
 from __future__ import annotations
 
@@ -17,25 +17,30 @@ from mesh.loop.descriptors import is_for_outsiders
 from mesh.transports.stream import RECEIVE_BYTES, BulkStream, Losses
 
 NOTSENT_LOWAT_BYTES = 16 * 1024
-"""The kernel takes no more than this beyond what the network takes, or a thin pipe would hold a second of bulk in
-front of each heartbeat. Linux default: unlimited."""
+"""The most unsent data that the kernel buffers for a link. With Linux's default of no limit, a slow network would
+queue a second of bulk data ahead of each heartbeat.
+"""
 
 NOTSENT_BULK_BYTES = 1024 * 1024
-"""The same where nothing urgent passes: a message leaves in as few writes as the socket's buffer allows."""
+"""The most unsent data that the kernel buffers for a bulk connection. It is large so that a message takes few
+writes.
+"""
 
 PRIORITY_BULK = 2
-"""TC_PRIO_BULK: where this machine's queue knows priorities, links go first."""
+"""TC_PRIO_BULK, the socket priority of bulk connections, so that a priority-aware qdisc sends link traffic first."""
 
 RETRY_MS_MAX = 1000
-"""What was sent into a cut is tried again at least this often, so that a link which outlives the cut speaks within a
-second of its end. By itself Linux doubles each wait: seen were 3.4 s of silence after a cut of 3.3 s. It is the least
-that the kernel takes, and above the round trips of any link that heartbeats pass."""
+"""The cap on TCP's retransmission timeout, so that a link resumes within a second after a partition heals.
+
+With Linux's default back-off, a 3.3 s partition was followed by 3.4 s of silence. This is the lowest value that the
+kernel accepts, and exceeds the round-trip time of any link that can carry heartbeats.
+"""
 
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)  # some builds of Python have no name for it
 TCP_RTO_MAX_MS = 44  # since Linux 6.15; Python has no name for it
 TCP_INFO: int = getattr(socket, "TCP_INFO", 11)
 _LOSSES = struct.Struct("=100xI44xI64xI")
-"""Of Linux's struct tcp_info: tcpi_total_retrans, tcpi_min_rtt (µs), tcpi_dsack_dups (since 4.19)."""
+"""The fields read from Linux's struct tcp_info: tcpi_total_retrans, tcpi_min_rtt (µs), tcpi_dsack_dups (4.19+)."""
 
 CONNECT_STAGGER_S = 0.25  # RFC 8305 section 5: the wait before the next address of a name is tried too
 
@@ -50,19 +55,19 @@ _BROKEN = {
 
 
 class TcpStream:
-    """A connected TCP socket.
+    """A `Stream` over a connected TCP socket.
 
-    The socket is used directly: `trio.SocketStream` waits for writability before each send, which costs a system
-    call for every small frame. Reading waits first when the last read has emptied the kernel's buffer: to ask first
-    costs a call, and trio's own `recv` one more turn of its loop.
+    It bypasses `trio.SocketStream`, which costs an extra system call per small frame by waiting for writability. After
+    a read has drained the kernel's buffer, the next read waits for readability first. That saves a failed system call,
+    and the extra event-loop iteration of trio's `recv`.
     """
 
     def __init__(self, sock: trio.socket.SocketType) -> None:
         self._socket = sock
-        self._descriptor = sock.fileno()  # -1 once it is closed: the number may be another file's then
+        self._descriptor = sock.fileno()  # -1 after closing, because the number may be reused
         self._closed = False
-        self._rest = b""  # of what `try_send` took
-        self._emptied = False  # by the last read
+        self._rest = b""  # the bytes that `try_send` could not write
+        self._emptied = False  # the last read drained the kernel's buffer
         self._is_bulk = False
         with suppress(OSError):
             # Refused on sockets that are not TCP; they work without it.
@@ -82,11 +87,14 @@ class TcpStream:
                     raise self._translated(error) from error
 
     async def _send_at_once(self, view: memoryview) -> int:
-        """Without a turn of the loop: on a line the next message has to wait for the answer to this one."""
+        """Write what the kernel accepts now, without yielding to the event loop, and return the number of bytes.
+
+        This cannot starve other tasks, because a bulk connection waits for a reply before its next message.
+        """
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
             return os.write(self._descriptor, view)
-        except OSError:  # full, or broken: the socket waits, or tells
+        except OSError:  # full or broken; the regular send then waits or raises
             return 0
 
     def try_send(self, payload: bytes) -> bool:
@@ -94,7 +102,7 @@ class TcpStream:
             payload = self._rest + payload
         try:
             self._rest = payload[os.write(self._descriptor, payload) :]
-        except OSError:  # full, or broken: the next `send_all` waits, or tells
+        except OSError:  # full or broken; the next `send_all` waits or raises
             self._rest = payload
         return not self._rest
 
@@ -156,7 +164,7 @@ class TcpStream:
     def losses(self) -> Losses:
         try:
             told = self._socket.getsockopt(socket.IPPROTO_TCP, TCP_INFO, _LOSSES.size)
-        except OSError:  # closed, no TCP, or another system
+        except OSError:  # closed, not TCP, or not Linux
             return Losses()
         retransmitted, rtt_us, arrived_twice = _LOSSES.unpack(told.ljust(_LOSSES.size, b"\0"))
         return Losses(retransmitted - arrived_twice, rtt_us / 1e6)
@@ -183,24 +191,24 @@ class TcpStream:
 
 
 async def dial_tcp(address: str) -> TcpStream:
-    """Connect to `host:port`; of several addresses behind a name the first that answers is taken.
+    """Connect to `host:port`. If the name has several addresses, the first one to respond is used.
 
     Raises:
-        UnreachableError: Nothing answers there.
-        UsageError: It is no `host:port`.
+        UnreachableError: The connection failed.
+        UsageError: The address is not `host:port`.
     """
     host, port = split_address(address)
     try:
         stream = await trio.open_tcp_stream(host, port, happy_eyeballs_delay=CONNECT_STAGGER_S)
     except OSError as error:
         raise UnreachableError(f"cannot connect to {address}", why=_cause(error)) from error
-    except (UnicodeError, ValueError) as error:  # of the resolver: a host that no name can be, such as "a..b"
+    except (UnicodeError, ValueError) as error:  # the resolver rejects a malformed name such as "a..b"
         raise UnreachableError(f"cannot connect to {address!r}", why="invalid host name") from error
     return TcpStream(stream.socket)
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """`host:port`, or `[IPv6]:port`, in its two parts."""
+    """Split `host:port` or `[IPv6]:port` into the host and the port."""
     host, colon, port = address.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -212,14 +220,14 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 def _cause(error: OSError) -> str:
-    """What the system said; trio wraps the attempts at several addresses into one group."""
+    """Return the operating system's message for a failed connect, unwrapping trio's group of per-address errors."""
     inner: BaseException = error
     while isinstance(inner.__cause__, BaseException):
         inner = inner.__cause__
     if isinstance(inner, BaseExceptionGroup):
         inner = inner.exceptions[0]
     if isinstance(inner, OSError) and inner.strerror:
-        # trio writes the address into the words of a refusal; whoever resolves names has errors of its own, below zero.
+        # trio adds the address to `strerror`, so prefer the standard text. Resolver errors are negative and have none.
         number = inner.errno or 0
         return os.strerror(number) if number > 0 else inner.strerror
     return str(inner)

@@ -1,4 +1,4 @@
-"""A WebSocket behind the `Stream` interface, and the gateway's side of opening one. `ws_client` is the other side."""
+"""A `Stream` over a WebSocket, and the server side of the upgrade. `mesh.transports.ws_client` is the client side."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from mesh.http.exchange import Exchange
 
 FRAME_BYTES_MAX = 60 * 1024
-"""Sent in one frame. Some edges buffer whole frames and refuse large ones."""
+"""The most payload sent in one WebSocket frame. Some reverse proxies buffer whole frames and refuse large ones."""
 
 CLOSE_S = 0.1
-"""The wait for room to send the close frame."""
+"""The timeout for sending the close frame."""
 
 
 async def accept_websocket(exchange: Exchange) -> Stream:

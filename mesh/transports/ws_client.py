@@ -26,10 +26,10 @@ from mesh.transports.websocket import WebSocketStream
 from mesh.transports.ws_refusals import PASS_UPGRADE, Cause, explain_edge_response, explain_proxy_response
 
 STEP_S = 10.0
-"""For each of: connecting, the proxy's response, a TLS handshake, and the rest of a response that has begun."""
+"""The timeout of each step: connecting, the proxy's response, a TLS handshake, and the rest of a started response."""
 
 BODY_S, BODY_BYTES_MAX = 1.0, 16 * 1024
-"""For the body of an error response, which only adds detail to the message."""
+"""The time and size limits for reading an error response's body, which only adds detail to the message."""
 
 INTERIM_RESPONSES_MAX = 8
 

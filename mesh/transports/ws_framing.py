@@ -10,10 +10,12 @@ from wsproto.frame_protocol import CloseReason, FrameProtocol, Opcode, ParseFail
 from mesh.errors import ProtocolError
 
 FRAMES_PER_TURN = 32
-"""One read can hold ten thousand tiny frames, and each costs about 10 µs."""
+"""The most frames decoded per event-loop iteration. One read can hold ten thousand, and each costs about 10 µs."""
 
 EMPTY_FRAMES_MAX = 1000
-"""Consecutive frames without payload, such as pings. A link's own keepalive carries payload every few seconds."""
+"""The most consecutive frames without payload, such as pings. A link's own keepalive sends payload every few
+seconds.
+"""
 
 
 class StreamFraming:

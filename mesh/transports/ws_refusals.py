@@ -89,7 +89,7 @@ def _status(head: ResponseHead) -> str:
 
 
 def _problem(head: ResponseHead, body: bytes) -> dict[str, str]:
-    """Return the text fields of a gateway's own error document."""
+    """Return the string fields of a gateway's `application/problem+json` error response."""
     if head.header(b"content-type") != b"application/problem+json":
         return {}
     try:

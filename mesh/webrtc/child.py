@@ -27,7 +27,7 @@ from mesh.webrtc import control
 from mesh.webrtc.flow import END, PAYLOAD_BYTES_MAX, Flow
 
 RETRANSMIT_S_MIN = 0.25
-"""aiortc waits at least a second before it resends a lost packet, which is longer than the election timeout."""
+"""The minimum SCTP retransmission timeout. aiortc's default of one second exceeds the election timeout."""
 
 STALL_S = 60.0
 """A channel that can send nothing for this long is dropped. The link inside it has timed out long before."""
@@ -36,7 +36,7 @@ LINGER_S = 5.0
 """After the daemon closes a channel, the time for its last bytes to reach the peer."""
 
 EXIT_S = 0.5
-"""The same when the daemon has gone."""
+"""After the daemon exits, the time for the channels' last bytes to reach their peers."""
 
 
 class Session:

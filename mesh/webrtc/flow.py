@@ -18,23 +18,23 @@ DATA, ACK, END = b"\0", b"\1", b"\2"
 """The first byte of a message. `ACK` is followed by a byte count; `END` means that the sender's daemon has closed."""
 
 PAYLOAD_BYTES_MAX = 7 * 1160 - 1
-"""With its first byte, such a message fills seven of aiortc's packets."""
+"""The largest payload of a data channel message. With its type byte, it fills seven of aiortc's packets."""
 
 WINDOW_BYTES_MIN = 48 * 1024
 WINDOW_BYTES_MAX = 128 * 1024
-"""A window in each direction fits into the UDP socket's buffer. aiortc recovers slowly from a burst of drops."""
+"""The largest window. One per direction fits the UDP socket's buffer; aiortc recovers slowly from a burst of drops."""
 
 ACK_BYTES = 4 * 1024
 
 GROWTH_BYTES = 16 * 1024
-"""Added to the window in each round trip. Both directions see the same delay, and a fixed step shares it fairly."""
+"""The window's growth per round trip. Both directions see the same delay, and a fixed step shares it fairly."""
 
 QUEUE_DELAY_S = 0.125
 """The delay that bulk data may add to the round trip. The shortest election timeout is 0.5 s."""
 
 
 class Flow:
-    """Both directions of one channel."""
+    """The flow-control state of both directions of one data channel."""
 
     def __init__(self) -> None:
         self.window = WINDOW_BYTES_MIN
@@ -42,7 +42,7 @@ class Flow:
         self._sent = self._acknowledged = 0
         self._sent_at: deque[tuple[int, float]] = deque()  # each message's end offset and time
         self._round_trip_s_min = inf
-        self._received = 0  # and not acknowledged yet
+        self._received = 0  # bytes received and not yet acknowledged
         self._delivered = 0  # the part of that which the daemon has taken
 
     def can_send(self) -> bool:

@@ -22,7 +22,7 @@ from mesh.webrtc.sdp import sanitize
 from mesh.webrtc.service import CHECK, CONNECT, Description, Network
 
 CHECK_S = 10.0
-"""Covers the peer's STUN query and the round trip."""
+"""The timeout of the `CHECK` call, which covers the peer's STUN query and the round trip."""
 
 
 class Negotiator:

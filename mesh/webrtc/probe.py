@@ -39,7 +39,7 @@ class Probe(NamedTuple):
 
 
 class Prober:
-    """Probes on demand. `stun` is the STUN server as `HOST:PORT`, or "" to send nothing."""
+    """Finds this node's interfaces and NAT behaviour on demand. `stun` is `HOST:PORT`, or "" to contact no server."""
 
     def __init__(self, stun: str) -> None:
         self._stun = stun

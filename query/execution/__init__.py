@@ -1,4 +1,10 @@
-"""Statements for SQLite are executed: on connections that read the store, with the functions that they call.
+"""Execute planned statements on SQLite, and run transactions from their first read to their commit.
 
-What changes rows is planned here, too: SQLite finds the rows, and `query.store.entries` says what becomes of them.
+Statements never write the replicated tables (the store). SQLite computes the changed rows, the transaction keeps them
+in its overlay of uncommitted changes, and the commit proposes them through Raft (`query.store.entries`). Every node
+then certifies the entry: it checks for conflicts and constraint violations before applying it.
+
+A row has an id (`number` in the code) and a version stamp, which changes when a commit changes the row.
+
+Start with `query.execution.plans`, `query.execution.runner` and `query.execution.transaction`.
 """

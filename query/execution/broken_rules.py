@@ -1,7 +1,6 @@
-"""Whose rule was broken: errors of class 23 name the table and its schema, for programs that act on them.
+"""Add table and schema names to constraint violations (SQLSTATE class 23), and redact values the role may not read.
 
-Their details show values, so they are for those who may read these. Source: PostgreSQL 15, `genam.c`
-(BuildIndexValueDescription), `ri_triggers.c` (ri_ReportViolation).
+Source: PostgreSQL 15, `genam.c` (BuildIndexValueDescription), `ri_triggers.c` (ri_ReportViolation).
 """
 
 from __future__ import annotations
@@ -12,11 +11,14 @@ from query.catalog.privileges import is_member, may, on_column
 from query.errors import SqlError
 
 OF_RULES = "23"
-"""How the SQLSTATEs of such errors begin."""
+"""The SQLSTATE class of integrity constraint violations."""
 
 
 def name_table(error: SqlError, catalog: Catalog, database: int) -> None:
-    """Have the error say it. Two tables may have a constraint of the same name: the error's text decides."""
+    """Set the schema and table fields of a constraint violation.
+
+    If two tables have a constraint of the same name, the table name already in the error decides.
+    """
     fields = error.fields
     if not error.sqlstate.startswith(OF_RULES) or "s" in fields:
         return
@@ -34,15 +36,16 @@ def _rules(catalog: Catalog, table: Table) -> list[str]:
 
 
 def hide_values(error: SqlError, catalog: Catalog, database: int, acting: str, login: str) -> None:
-    """Take the values out of the error unless the acting role may read them.
+    """Remove row values from a constraint violation unless the current role may read them.
 
-    An error has only names, and anybody can call a table like another one: each counts that the session can get at.
+    An error identifies its table only by name, and any user can create another table of that name. So the role must be
+    able to read every matching table that the session can reach.
     """
     if not error.sqlstate.startswith(OF_RULES) or not error.detail.startswith(("Key ", "Failing row ")):
         return
     role, user = catalog.role(acting), catalog.role(login)
     if role is not None and user is not None:
-        if "s" in role.attributes or error.what.startswith("could not create unique index"):  # as only owners try to
+        if "s" in role.attributes or error.what.startswith("could not create unique index"):  # only owners create one
             return
         name, rule = error.fields.get("t"), error.fields.get("n")
         tables = _within_reach(catalog, database, user)
@@ -53,7 +56,7 @@ def hide_values(error: SqlError, catalog: Catalog, database: int, acting: str, l
 
 
 def _within_reach(catalog: Catalog, database: int, user: Role) -> list[Table]:
-    """All whose rules a user might break: as any of his roles, through views, and by what refers to his rows."""
+    """Return the tables whose constraints a user could violate, through any of its roles, views or foreign keys."""
     roles = {PUBLIC, *(role.oid for role in catalog.roles() if is_member(catalog, user, role))}
     every = [found for found in catalog.everything(database) if isinstance(found, Table | View)]
     tables = [found for found in every if isinstance(found, Table)]
@@ -66,7 +69,7 @@ def _within_reach(catalog: Catalog, database: int, user: Role) -> list[Table]:
 
 
 def _shown(error: SqlError, catalog: Catalog, table: Table) -> tuple[Table, tuple[int, ...]]:
-    """The columns whose values an error about this table has; all of them where that is not known."""
+    """Return the table and columns whose values the error shows; all columns if the constraint does not say."""
     for rule in constraints_of(table):
         if isinstance(rule, Key | ForeignKey) and rule.name == error.fields.get("n"):
             if isinstance(rule, ForeignKey) and error.what.startswith("update or delete"):

@@ -1,7 +1,8 @@
-"""What becomes of rows that refer to changed ones: each is changed by a planned statement, with all of its rules.
+"""Run the referential actions of foreign keys: CASCADE, SET NULL and SET DEFAULT.
 
-The order is PostgreSQL's: row after row, for each the foreign keys by their age, and what follows from an action behind
-all that was waiting by then. So nothing here calls itself, however long a chain of rows is.
+Each referencing row is changed by a planned statement, so all its constraints apply. The order is PostgreSQL's: row by
+row, oldest foreign key first, with follow-up actions added to the end of a queue. A long chain of rows therefore needs
+no recursion.
 
 Source: PostgreSQL 15, `ri_triggers.c`.
 """
@@ -32,14 +33,14 @@ from query.store.numerics import scale_of, text_of, unscaled
 from query.types import NUMERIC, Value
 
 Write = Callable[[Table, Sequence[ChangedRow], frozenset[int] | None], None]
-"""Has a transaction see rows; see `Overlay.write`."""
+"""A callback that makes changed rows visible to their transaction; see `Overlay.write`."""
 
 PLANS_KEPT = 256
 
 
 @dataclass(frozen=True, slots=True)
 class Wave:
-    """Rows of a table that were changed together, by their numbers: as they are, and see `Rules.keys_before`."""
+    """A batch of changed rows of one table: their new and old values by row id (see `Rules.keys_before`)."""
 
     table: Table
     rows: dict[int, ChangedRow]
@@ -48,13 +49,13 @@ class Wave:
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A key that a row has no more."""
+    """A referenced key value that a DELETE or UPDATE has removed, with the rows that still reference it."""
 
     referred: Referred
     was: Row
-    now: Row | None  # None: the row is gone
+    now: Row | None  # None if the row was deleted
     action: str
-    referring: list[tuple[int, int]]  # numbers and stamps
+    referring: list[tuple[int, int]]  # row ids and stamps
 
     @property
     def kind_of_action(self) -> tuple[int, bool]:
@@ -75,7 +76,7 @@ class Moves:
 
 
 class Cascades:
-    """Those of one statement; for the arguments see `Settling`."""
+    """Runs the referential actions of one statement. See `Settling` for the arguments."""
 
     def __init__(
         self, connection: Connection, catalog: Catalog, changing: Changing, rules: Rules, write: Write
@@ -87,17 +88,17 @@ class Cascades:
         self._write = write
         self._moves = Moves()
         self.done: dict[tuple[int, bool], tuple[WrittenChange, list[ChangedRow]]] = {}
-        """The statement of each action, and its rows."""
+        """The planned statement of each referential action, and the rows that it changed."""
         self.latest: dict[int, dict[int, ChangedRow]] = {}
-        """What the actions have made of rows in the end, by table and number."""
+        """The final version of each row that an action changed, by table and row id."""
         self.before: dict[int, dict[int, Row]] = {}
-        """Likewise what they were before the statement, in tables with foreign keys."""
+        """The values of changed rows before the statement, by table and row id; only tables with foreign keys."""
 
     def follow(self, first: Sequence[Wave]) -> None:
-        """Carry out all that follows from rows which are written.
+        """Run all referential actions that the written rows trigger, directly or indirectly.
 
         Raises:
-            SqlError: 23503, or what an UPDATE of the rows that refer would raise.
+            SqlError: 23503, or any error of an UPDATE of the referencing rows.
         """
         waiting = deque(first)
         while waiting:
@@ -106,12 +107,12 @@ class Cascades:
             if waiting[0].table.foreign_keys:
                 known = self.before.setdefault(waiting[0].table.oid, {})
                 known.update({number: old for number, old in waiting[0].before.items() if number not in known})
-            # All are found before any is written: one row's new key may be the old one of another.
+            # Find all referencing rows before writing any: one row's new key may be another's old key.
             for left in list(self.left(waiting.popleft())):
                 if left.action in CASCADES:
                     table = left.referred.table
                     self._act(left, following.setdefault(table.oid, Wave(table, {}, {})))
-                if left.action not in CASCADES or left.action == SET_DEFAULT:  # the default may be that very key
+                if left.action not in CASCADES or left.action == SET_DEFAULT:  # the default may be the removed key
                     self._rules.check_left(left.referred, left.was, left.action)
             for wave in following.values():
                 sets = (written.changed for written, _ in self.done.values() if written.table == wave.table.oid)
@@ -119,7 +120,7 @@ class Cascades:
             waiting += following.values()
 
     def left(self, wave: Wave) -> Iterator[Left]:
-        """Those that somebody refers to."""
+        """Yield the key values that a batch of changes removed and that other rows still reference."""
         references, places = references_to(self._catalog, wave.table), places_of(wave.table)
         is_disabled = bool(references) and self._rules.are_disabled(wave.table)
         for referred in references:
@@ -141,7 +142,7 @@ class Cascades:
                         yield Left(referred, was, now, action, referring)
 
     def _prefetch(self, wave: Wave, referred: Referred) -> None:
-        """Fetch the sharded rows that refer to the wave's old keys, and those that may have taken these keys over."""
+        """Fetch the sharded rows that reference the batch's old keys, and any rows that now have these keys."""
         key = referred.key
         if isinstance(wave.table, ShardedTable) or isinstance(referred.table, ShardedTable):
             rows = moved(wave.table, key.target_columns, [wave.rows[number] for number in wave.before], wave.before)
@@ -156,7 +157,7 @@ class Cascades:
             self.done[action] = planned_action(self._catalog, left, self._connection.moment.settings), []
         written, all_rows = self.done[action]
         latest, referring = self.latest.setdefault(table.oid, {}), left.referring
-        if any(number in latest for number, _ in referring):  # another action was there first
+        if any(number in latest for number, _ in referring):  # an earlier action has changed some of the rows
             still = set(self._rules.referring(left.referred, left.was))
             referring = [each for each in referring if each in still]
         if written.kind == "delete":
@@ -171,7 +172,7 @@ class Cascades:
             latest[row.number] = wave.rows[row.number] = row
 
     def _updated(self, written: WrittenChange, left: Left, number: int, stamp: int) -> list[ChangedRow]:
-        """The row keeps the stamp at which it was seen to refer: if somebody has changed it since, that is noticed."""
+        """Compute a referencing row's update. It keeps the stamp first read, so a concurrent change is detected."""
         self._moves.note(left, number)
         new = action_inputs(self._catalog, left)
         found = self._changing.find(written, left.referred.table, (number, *new), lambda row: None)
@@ -179,7 +180,7 @@ class Cascades:
 
 
 def action_inputs(catalog: Catalog, left: Left) -> Row:
-    """Return the new key, as the parameters of an action that follow the row's number."""
+    """Return the new key values, which a referential action takes as parameters after the row id."""
     key = left.referred.key
     return tuple(map(as_input, named(catalog.table(key.target), key.target_columns), left.now or ()))
 
@@ -190,7 +191,7 @@ def planned_action(catalog: Catalog, left: Left, settings: Settings) -> WrittenC
 
 
 def planned_change(emitter: ChangeEmitter, change: BoundChange, catalog: Catalog, parameters: int) -> WrittenChange:
-    """Write a change, with what it needs to fire triggers."""
+    """Translate a bound INSERT, UPDATE or DELETE to SQLite, including what it needs to fire triggers."""
     written = emitter.change(change)
     if not catalog.triggers():
         return written
@@ -211,7 +212,7 @@ def _planned(catalog: Catalog, oid: int, reference: int, is_gone: bool, settings
 
 
 def as_input(column: Column, value: Value) -> Value:
-    """A value that lies in this column, as statements take it."""
+    """Convert a column's stored value to the form of a statement parameter."""
     if column.type != NUMERIC or not isinstance(value, int | str):
         return value
     digits = scale_of(column.typmod)

@@ -1,7 +1,7 @@
-"""Rows that a transaction has changed, in memory: most are never looked at before they are committed.
+"""Buffer a transaction's changed rows in Python objects; most are never read before the commit.
 
-Those that a statement has to see are laid into temporary tables then (`execution.overlay`), which costs ten times as
-much.
+Rows are flushed to temporary tables (`query.execution.overlay`) when a statement has to read them, which costs ten
+times as much.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ KNOWN_MAX = 1000
 
 @dataclass(frozen=True, slots=True)
 class ChangedRow:
-    """One row as it is from now on."""
+    """The new state of an inserted, updated or deleted row."""
 
-    number: int  # negative: it is new, and gets its number when it is applied
+    number: int  # row id; negative for a new row, which gets its final id when the commit is applied
     stamp: int
-    values: tuple[Value, ...] | None  # of all columns that are not dropped; None: it is gone
+    values: tuple[Value, ...] | None  # of all columns that are not dropped; None if the row is deleted
 
 
 class Unseen:
-    """Those of one table, by the versions of the overlay.
+    """One table's uncommitted writes that are not yet flushed to its temporary table, in version order.
 
     Args:
-        table: As the transaction has it.
-        base: As the store has it.
+        table: The definition that the transaction sees.
+        base: The committed definition.
     """
 
     def __init__(self, table: Table, base: Table | None) -> None:
@@ -39,20 +39,20 @@ class Unseen:
         self.writes: list[tuple[int, Sequence[ChangedRow]]] = []
         self.count = 0
         self.is_shown_in_part = False
-        """Somebody began to lay them into a temporary table, and was interrupted."""
+        """Whether a flush to the temporary table began and was interrupted."""
 
     def add(self, version: int, rows: Sequence[ChangedRow]) -> None:
-        """These come on top of what was there."""
+        """Append the rows written at this overlay version."""
         self.writes.append((version, rows))
         self.count += len(rows)
 
     def undo(self, version: int) -> None:
-        """Be as it was at this version."""
+        """Discard the writes made after this overlay version."""
         while self.writes and self.writes[-1][0] > version:
             self.count -= len(self.writes.pop()[1])
 
     def rows(self) -> Iterable[ChangedRow]:
-        """Each as it is now, the one that was changed last at the end."""
+        """Return the latest version of each row, the most recently changed one last."""
         if len(self.writes) == 1:
             return self.writes[0][1]
         found: dict[int, ChangedRow] = {}
@@ -64,16 +64,16 @@ class Unseen:
 
 
 class LiveColumns:
-    """The columns that an entry speaks of, worked out once for each table."""
+    """A per-table cache of the columns to include in a commit entry."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, frozenset[int] | None], tuple[Table, tuple[int, ...], Sequence[int]]] = {}
 
     def of(self, table: Table, touched: frozenset[int] | None) -> tuple[tuple[int, ...], Sequence[int]]:
-        """The numbers of those that are not dropped, and their places in a row.
+        """Return the numbers of the columns that are not dropped, and their positions in a row.
 
         Args:
-            touched: None but these are wanted; None: all.
+            touched: Restrict the result to these columns; None for all.
         """
         known = self._known.get((table.oid, touched))
         if known is None or known[0] is not table:
@@ -95,11 +95,11 @@ def for_the_store(
     emptied: bool = False,
     new: StreamedRows | None = None,
 ) -> ChangedRows | None:
-    """What becomes of a table; None: nothing.
+    """Split a table's changed rows into inserts, updates and deletes for the commit; None if nothing changed.
 
     Args:
-        entry: That the table's definition is from.
-        touched: The columns that changes of its rows have set; None: any.
+        entry: The log index of the table's definition.
+        touched: The columns that updates have set; None if any may have changed.
         new: The inserted rows, if `rows` leaves them out.
     """
     inserted: list[Sequence[Value]] = []

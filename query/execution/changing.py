@@ -1,6 +1,6 @@
-"""Rows are found, become what they are to be, and are checked on their own; nothing is written yet.
+"""Compute the rows that an INSERT, UPDATE or DELETE changes, and check NOT NULL and CHECK, before they are written.
 
-What concerns several rows is checked behind: unique keys and references by `rules`, and by the store in any case.
+Unique and foreign keys are checked later, by `query.execution.rules` and again when the commit is certified.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ TWICE = "Ensure that no rows proposed for insertion within the same command have
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a statement does to its table."""
+    """The rows that a statement changes in its table, and its result for the client."""
 
     rows: list[ChangedRow]
     returned: list[Row]  # by RETURNING
-    count: int  # of rows, as the command's tag has it
-    left_alone: Sequence[int] = ()  # rows that ON CONFLICT has met, and not changed
+    count: int  # the row count for the command tag
+    left_alone: Sequence[int] = ()  # ids of conflicting rows that ON CONFLICT did not change
 
 
 class Changing:
-    """Carries out the first half of changes, on one connection.
+    """Computes the rows that an INSERT, UPDATE or DELETE changes; the caller writes them.
 
     Args:
-        connection: Of the session.
-        overlay: On the same.
-        prefetch: Is given a table and the values of the rows whose conflicts are about to be looked for.
+        connection: The session's connection.
+        overlay: The uncommitted changes on that connection.
+        prefetch: Called with a table and the proposed rows before ON CONFLICT looks them up.
     """
 
     def __init__(
@@ -53,22 +53,22 @@ class Changing:
     def find(
         self, written: WrittenChange, table: Table, inputs: Sequence[Value], show: Callable[[ChangedRow], None]
     ) -> Outcome:
-        """What the statement does.
+        """Run the statement's query and return the rows that it changes.
 
         Args:
-            table: As it is for this statement.
-            inputs: Values of the statement's parameters.
+            table: The definition that this statement sees.
+            inputs: The parameter values.
             show: Called with each row if later rows of the same statement have to see it.
 
         Raises:
-            SqlError: 23502 or 23514 for a row that breaks a rule on its own, or whatever its expressions raise.
+            SqlError: 23502 or 23514 if a row violates NOT NULL or CHECK, or any error of an expression.
         """
         self._connection.provide(written.functions, written.system)
         found = self._connection.execute(written.text, tuple(inputs[: written.inputs]))
         try:
             return self._outcome(written, table, inputs, found, show)
         finally:
-            # An error holds on to all that it came through, and SQLite to the state that this one has begun with.
+            # A traceback would keep the cursor alive, and an open cursor pins SQLite's snapshot.
             found.close(force=True)
 
     def _outcome(
@@ -109,7 +109,7 @@ class Changing:
                 show(changed)
         if (conflict := written.conflict) is not None and conflict.returning is not None:
             text, count = conflict.returning
-            if reads_table := table.oid in tables_of(text):  # as it was before the statement
+            if reads_table := table.oid in tables_of(text):  # RETURNING must see the table's old state
                 self._overlay.undo(version)
             returned = [row for given in returned for row in self._connection.execute(text, given[:count])]
             for changed in rows if reads_table else ():
@@ -127,11 +127,11 @@ class Changing:
         touched: set[Value],
         left_alone: list[int],
     ) -> Iterator[Row]:
-        """New rows, and those that were in their way as they become; the others are left out.
+        """Apply ON CONFLICT: yield the rows to insert and the updated conflicting rows, and skip the rest.
 
         Args:
-            touched: The rows that the statement has changed by now.
-            left_alone: Is given those of `Outcome`.
+            touched: The ids of the rows that the statement has changed so far.
+            left_alone: Receives the ids of conflicting rows that stay unchanged.
         """
         conflict = written.conflict
         assert conflict is not None, "there is one to settle"
@@ -141,7 +141,7 @@ class Changing:
         in_the_way = partial(row_in_the_way, self._connection, written, inputs)
         before = [in_the_way(row) if conflict.reads_table else None for row in found]
         for row, old in zip(found, before, strict=True):
-            check_row(written, table, row[2:end], row[end + written.returning :])  # even if it is left out
+            check_row(written, table, row[2:end], row[end + written.returning :])  # even if the row is skipped
             there = in_the_way(row) if old is None or old[0] in touched else old
             if there is None:
                 yield row
@@ -187,7 +187,7 @@ def affected_twice() -> SqlError:
 
 
 def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> Row:
-    """The statement's parameters, and behind them the columns of a row, by their numbers, and its own number."""
+    """Return the statement's parameters, then the row's values in column-number order, then its row id."""
     columns: list[Value] = [None] * max(written.columns, default=0)
     for number, value in zip(written.columns, row[2:], strict=False):
         columns[number - 1] = value
@@ -195,7 +195,7 @@ def _with_columns(written: WrittenChange, inputs: Sequence[Value], row: Row) -> 
 
 
 def found_once(found: Iterator[Row]) -> Iterator[Row]:
-    """A row that was found several times is changed once, by the first find."""
+    """Yield only the first match of each row, because a join may find a target row several times."""
     seen = set()
     for row in interrupts.checked(found):
         if row[0] not in seen:

@@ -1,7 +1,8 @@
-"""What others have defined while a transaction has defined something: whether both can stay.
+"""Detect conflicts between a transaction's DDL and DDL that was committed concurrently.
 
-The store sees to it that no definition is replaced unseen, and that what is needed is there. That an index and the
-columns of its table still fit it cannot tell; so the proposer looks, and the entry says at which catalog.
+Certification ensures that no definition is overwritten unseen and that dependencies exist. It cannot check, for
+example, that an index still fits its table's columns. So the proposer checks, and the entry names the catalog version
+that was checked.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from query.catalog.definitions import Index, MaterializedView, Object, Role, Seq
 from query.errors import SqlError
 
 Defined = Mapping[int, Object | None]
-"""New definitions by the object's number; None: it is gone."""
+"""New object definitions by oid; None for a dropped object."""
 
 
 def refuse_clashes(own: Defined, before: Catalog, newest: Catalog) -> None:
-    """Raise 40001 if what has happened between these two catalogs does not go with a transaction's definitions."""
+    """Raise 40001 if the changes between two catalogs conflict with the transaction's own DDL."""
     if newest is before or not own:
         return
     numbers = before.objects.keys() | newest.objects.keys()
@@ -28,7 +29,7 @@ def refuse_clashes(own: Defined, before: Catalog, newest: Catalog) -> None:
 
 
 def _is_moved(old: Object | None, new: Object | None) -> bool:
-    """As by `setval`, which belongs to no transaction."""
+    """Return whether only a sequence's value changed, as with `setval`, which is not transactional."""
     return isinstance(old, Sequence) and old == new
 
 
@@ -51,7 +52,7 @@ def _ground(made: Object | None) -> Iterable[int]:
 
 
 def _shape(made: Object | None) -> object:
-    """What others' definitions may go by."""
+    """Return the parts of an object's definition that other objects may depend on."""
     match made:
         case Table():
             return made.schema, made.name, [(each.name, each.type, each.typmod, each.dropped) for each in made.columns]

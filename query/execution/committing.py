@@ -26,16 +26,16 @@ FEW_ROWS = 1000
 async def commit_changes(
     transaction: Transaction, objects: Defined, direct: Changed | None, reads: Mapping[int, int]
 ) -> bool:
-    """Commit all that other sessions are to see, and return whether there was anything.
+    """Commit the transaction's non-temporary changes through Raft, and return whether there were any.
 
     Args:
-        objects: The transaction's definitions, including those of temporary objects.
+        objects: The transaction's catalog changes, including those of temporary objects.
         direct: The rows of its only statement, if they bypassed the overlay.
-        reads: See `Transaction.lock`.
+        reads: The tables that must be unchanged; see `Transaction.lock`.
     """
     tools = transaction.tools
     await take_referred(transaction)
-    if transaction.timing.put_off:  # what they refer to may have come since the last statement
+    if transaction.timing.put_off:  # a referenced row may have been committed since the last statement
         await see_newest(tools.access)
     find = partial(_changed_rows, transaction, direct, has_objects=bool(objects))
     if direct is not None and len(direct.outcome.rows) <= FEW_ROWS:
@@ -67,7 +67,7 @@ def tables_read(reads: Mapping[int, int]) -> tuple[TableRead, ...]:
 
 
 def _changed_rows(transaction: Transaction, direct: Changed | None, *, has_objects: bool) -> list[ChangedRows]:
-    """Run the deferred checks, and return all rows that others are to see."""
+    """Run the deferred constraint checks, and return the row changes to replicate."""
     tools, catalog = transaction.tools, transaction.catalog
     assert not transaction.has_snapshot or tools.connection.sqlite.in_transaction, "else rows have gone with it"
     if transaction.timing.put_off:

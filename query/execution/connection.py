@@ -1,4 +1,4 @@
-"""A session's connection to the tables, with PostgreSQL's functions on it, each from its first call on."""
+"""A session's SQLite connection, on which PostgreSQL's functions are registered at first use."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ Defined = tuple[tuple[str, int, int], ...]
 
 
 class Connection:
-    """One for each session.
+    """Wraps a session's SQLite connection, adding PostgreSQL's functions and system tables.
 
     Args:
-        connection: That reads the store (`query.access.Access.connect`); this one's from now on.
+        connection: A connection from `query.access.Access.connect`. This object takes ownership.
     """
 
     def __init__(self, connection: apsw.Connection) -> None:
@@ -56,7 +56,7 @@ class Connection:
         self._moment: Moment | None = Moment()
         self._make_moment: Callable[[], Moment] = Moment
         self.show: Callable[[str], None] = lambda text: None
-        """Is told of each statement on rows before it is executed: it is to see what its transaction has changed."""
+        """Called with each statement's SQL before it runs, to make the transaction's own changes visible to it."""
         self.make_host: Callable[[], SessionHost] | None = None
         self.routines: SessionHost | None = None
         """The session's host of user-defined code, once it has run any."""
@@ -66,7 +66,7 @@ class Connection:
         self._session: tuple[Access, Overlay, Runner] | None = None
 
     def serve(self, access: Access, overlay: Overlay, runner: Runner) -> None:
-        """Become a session's connection. On any other, a sharded table shows only its buffer."""
+        """Attach this connection to a session. Without one, sharded tables show only their buffered rows."""
         self._session = access, overlay, runner
         self.show = overlay.see
 
@@ -102,17 +102,17 @@ class Connection:
         return f"main.s{table}"
 
     def compared(self, table: int, column: Column) -> str:
-        """Return `columns.compared` of a table's column, in the form by which the table can look rows up."""
+        """Return the SQL expression by which a column is compared, in the form that the table can use for lookups."""
         text = compared(column, name := f"c{column.number}")
         return f"k{column.number}" if text != name and table in self._sharded() else text
 
     def begin(self, moment: Callable[[], Moment]) -> None:
-        """Another statement is executed from now on; few have functions that want to be told of it."""
+        """Start a statement. Its function context is built lazily, because few functions need it."""
         self._moment, self._make_moment = None, moment
 
     @contextmanager
     def other_moment(self, moment: Callable[[], Moment]) -> Iterator[None]:
-        """Execute a nested statement, and return to the surrounding one."""
+        """Switch to a nested statement's function context, and restore the outer one afterwards."""
         before = self._moment, self._make_moment
         self.begin(moment)
         try:
@@ -122,18 +122,18 @@ class Connection:
 
     @property
     def moment(self) -> Moment:
-        """What functions are told of the statement that is executed now."""
+        """The current statement's context for SQL functions: settings, role and timestamps."""
         if self._moment is None:
             self._moment = self._make_moment()
         return self._moment
 
     def run(self, written: Written, inputs: Sequence[Value] = ()) -> apsw.Cursor:
-        """The rows of a statement, as they are found."""
+        """Register the functions that a translated statement needs, run it, and return its cursor."""
         self.provide(written.functions, written.system)
         return self.execute(written.text, tuple(inputs[: written.inputs]))
 
     def execute(self, text: str, inputs: Sequence[Value] = ()) -> apsw.Cursor:
-        """Have SQLite execute a statement on rows."""
+        """Execute SQLite SQL so that it sees the transaction's own changes and any sharded tables that it names."""
         interrupts.check()
         if IN_SQLITE in text and not self.is_calling:
             self._show_all()
@@ -150,12 +150,12 @@ class Connection:
             self.shards.declare(sharded)
 
     def changed_by(self, table: int) -> int:
-        """The last entry that has changed rows of this table; 0: none."""
+        """Return the index of the last log entry that changed the table's rows, or 0 if none has."""
         row = self.sqlite.execute("SELECT entry FROM changed WHERE oid = ?", (table,)).fetchone()
         return int(row[0]) if row is not None and isinstance(row[0], int) else 0
 
     def provide(self, functions: Functions, system: Iterable[str]) -> None:
-        """Have these functions, and these system tables, on the connection."""
+        """Register these functions and system tables with SQLite, unless they already are."""
         for name in system:
             self._show(name)
         for name, needed in functions.items():
@@ -164,7 +164,7 @@ class Connection:
                 self._known.add(name)
 
     def _show(self, name: str) -> None:
-        """Have a system table on the connection."""
+        """Register a system table with SQLite, unless it already is."""
         called = sql_name(name)
         if called not in self._known:
             add_system_table(self.sqlite, called, SystemTable(name, lambda: self.moment))
@@ -194,7 +194,7 @@ class Connection:
         return self.host().call(*arguments)
 
     def _inner_rows(self, text: Value, packed: Value) -> Iterator[Row]:
-        """The rows of a statement within the one that is executed: it sees the same tables."""
+        """Run a subquery as a separate SQLite statement, in the same snapshot as the outer one."""
         assert isinstance(text, str) and isinstance(packed, bytes), "written by the emitter"
         return self.sqlite.execute(text, msgpack.unpackb(packed))
 
@@ -208,7 +208,7 @@ class Connection:
             self.sqlite.create_window_function(needed.name, lambda: _Grouped(make(), does, distinct=needed.distinct))
 
     def _called(self, does: Scalar | Rows, types: tuple[int, ...], defined: Defined = ()) -> Callable[..., Any]:
-        """The function with what it is told besides its arguments."""
+        """Wrap a function to pass it the statement context and argument types, if it needs them."""
         call: Callable[..., Any] = does.call
         if isinstance(does, Rows) and does.defined:
             return lambda *arguments: (
@@ -237,7 +237,7 @@ class Connection:
         return RowFunction(numbered, needed.arity, width + 1)
 
     def _rows_of(self, needed: Needed) -> tuple[Callable[..., Iterable[Row]], int]:
-        """What gives the rows, and how many columns they have."""
+        """Return the callable of a set-returning function, and its number of columns."""
         if isinstance(needed.does, Together):
             parts = [(*self._rows_of(part), part.arity) for part in needed.does.parts]
             return partial(_side_by_side, parts), sum(width for _, width, _ in parts)
@@ -248,22 +248,21 @@ class Connection:
         return (lambda *arguments: call(*arguments) or ()), len(needed.defined or needed.does.columns)
 
     def last_value(self, sequence: int) -> int | None:
-        """The last one that anybody may have been given; None: nobody has asked."""
+        """Return the last value that any node has reserved from a sequence, or None if the sequence is unused."""
         row = self.sqlite.execute("SELECT value FROM sequences WHERE oid = ? AND is_called", (sequence,)).fetchone()
         return row[0] if row is not None and isinstance(row[0], int) else None
 
     def size_bytes(self, relation: int) -> int | None:
-        """What the pages of a table, or an index, take; 0 means the whole file. None: there is none of this number."""
+        """Return the size of a table's or index's pages, or of the whole file for oid 0. None for an unknown oid."""
         if not relation:
             pragma = partial(self.sqlite.pragma, schema="store")
             return int(pragma("page_count") * pragma("page_size"))
-        # Page after page: a large table takes a while, and can be cancelled.
+        # Sum page by page, so that the scan of a large table can be cancelled.
         names = [f"{letter}{relation}" for letter in "tki"]
         row = self.sqlite.execute("SELECT sum(pgsize) FROM dbstat('store') WHERE name IN (?, ?, ?)", names).fetchone()
         return row[0] if row is not None and isinstance(row[0], int) else None
 
     def close(self) -> None:
-        """Nobody needs it any more."""
         self.routines = None
         self.sqlite.close()
 
@@ -287,7 +286,7 @@ def _pack(*arguments: Value) -> bytes:
 
 
 def _side_by_side(parts: Sequence[tuple[Callable[..., Iterable[Row]], int, int]], *arguments: Value) -> Iterator[Row]:
-    """The rows of several functions as one; who has no more of them gives NULLs."""
+    """Zip the rows of several set-returning functions, padding the shorter results with NULLs."""
     found, start = [], 0
     for call, _, arity in parts:
         found.append(call(*arguments[start : start + arity]))
@@ -300,7 +299,7 @@ def _side_by_side(parts: Sequence[tuple[Callable[..., Iterable[Row]], int, int]]
 
 
 def _group(needed: Needed, moment: Callable[[], Moment]) -> Callable[[], Accumulator]:
-    """What makes the aggregate of one group, with what it is told besides its arguments."""
+    """Return a factory of per-group accumulators, which get the statement context and argument types if needed."""
     does = needed.does
     assert isinstance(does, Aggregate) and does.make is not None, "those without are text"
     factory = does.make
@@ -313,7 +312,7 @@ def _group(needed: Needed, moment: Callable[[], Moment]) -> Callable[[], Accumul
 
 
 class _Grouped:
-    """An aggregate as SQLite wants it: rows that do not count are passed over."""
+    """Adapts an aggregate to SQLite's interface, skipping NULLs if it is strict and duplicates for DISTINCT."""
 
     def __init__(self, group: Accumulator, does: Aggregate, *, distinct: bool) -> None:
         self._group, self._strict = group, does.strict
@@ -321,7 +320,7 @@ class _Grouped:
         self._error: SqlError | None = None
 
     def step(self, *arguments: Value) -> None:
-        """Take a row. What is wrong with it is told at the end: SQLite asks for that in any case."""
+        """Accumulate a row. An error is saved for `final`, which SQLite always calls."""
         interrupts.check()
         if self._error is None:
             try:
@@ -352,7 +351,7 @@ class _Grouped:
 
 
 class _Framed:
-    """An aggregate over a window, that can also forget the first of its rows: the frame moves on."""
+    """Adapts an aggregate to a moving window frame, recomputing it after rows leave the frame."""
 
     def __init__(self, make: Callable[[], Accumulator], *, strict: bool) -> None:
         self._make, self._strict = make, strict

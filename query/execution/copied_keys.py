@@ -20,12 +20,12 @@ def are_free(
     rows: Sequence[ChangedRow],
     lock: Callable[[Row], None],
 ) -> bool:
-    """Return whether no other row has the key of one of these. If one has, `Rules.check_unique` finds out which.
+    """Return whether the keys of all these rows are unique. If not, `Rules.check_unique` finds the duplicate.
 
     Args:
-        lookup: Selects the rows with a key, except the one with a given number.
-        places: Of the key's columns among a row's values.
-        lock: Is called with each key if all are free.
+        lookup: SQL that selects the rows with a key, except the one with a given row id.
+        places: The positions of the key's columns among a row's values.
+        lock: Called with each key if all are unique.
     """
     wanted = [(*[row.values[place] for place in places], row.number) for row in rows if row.values is not None]
     connection.show(lookup)

@@ -1,6 +1,7 @@
-"""Rows that are quickly named and slowly changed: ten bytes of an entry delete one of ten megabytes.
+"""Split updates and deletes of large rows into parts that are each quick to apply.
 
-The store takes a step for each part of a transaction that comes in pieces. So heavy rows are given to it in many parts.
+An entry's size does not bound its cost: ten bytes can delete a row of ten megabytes. The store applies a staged
+transaction one part per step, so large rows are spread over many parts.
 """
 
 from __future__ import annotations
@@ -20,16 +21,19 @@ from query.store.weights import STEP_BYTES, weight_of
 from query.types import Value
 
 LIGHT_BYTES = 2048
-"""Such a row lies in one page, and is counted rather than weighed."""
+"""A row up to this size fits in one page, and its size is ignored when a commit is split."""
 
 ROWS_AT_ONCE = 500
 
 Weights = Mapping[Value, tuple[int, int]]
-"""Of rows that are not light, by their numbers: the bytes that an update keeps, and those that it replaces."""
+"""For each large row, by row id: the bytes that an update keeps, and the bytes that it replaces."""
 
 
 def are_light(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> bool:
-    """Whether these few rows can be changed in one step. A table's only one has to be, and is not looked at."""
+    """Return whether these rows are small enough to apply in one step.
+
+    A table's only changed row cannot be split, so it is not measured.
+    """
     for each in changes:
         if len(each.updated) + len(each.deleted) > 1:
             weights = _weigh(reads, stored, each, (*each.updated, *each.deleted))
@@ -39,10 +43,10 @@ def are_light(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]
 
 
 async def in_steps(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> list[ChangedRows]:
-    """The same changes in the same order; there are more of them if some had to be cut.
+    """Return the changes in the same order, splitting any that touch too many bytes to apply in one step.
 
     Raises:
-        SqlError: 54000, a row would grow too big.
+        SqlError: 54000 if a row would grow too large.
     """
     found = []
     for each in changes:

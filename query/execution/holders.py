@@ -1,4 +1,4 @@
-"""Transactions, as far as others wait for what they have locked."""
+"""Lock holders and waiters: the nodes of the wait-for graph."""
 
 from __future__ import annotations
 
@@ -12,73 +12,75 @@ if TYPE_CHECKING:
     from query.locking.advisory.session import SessionLocks
 
 PLANS_MAX = 16
-"""Of a transaction with so many statements nobody knows any more what it went by."""
+"""Plans remembered per transaction. One that reaches this many cannot be proved safe after losing its locks."""
 
 LAPSED = (0, 0)
-"""Stands in a layer for what has lapsed of it, and so goes with the same savepoint."""
+"""The key under which a lock layer records its lost locks, so that ROLLBACK TO discards the record too."""
 
 
 class Holder:
-    """A transaction, as far as others wait for it."""
+    """A transaction's lock state: the locks that it holds, and the transaction that it waits for."""
 
     refused: tuple[Mapping[int, AbstractSet[int]], int] | tuple[int, str] | None = None
-    """What it was refused last: rows and a strength, or a table and a mode. None: keys, which are not handed on."""
+    """The last denied lock request: rows and a strength, or a table and a mode.
+
+    None for key values, whose locks are not granted in queue order.
+    """
     in_the_way: tuple[object, Mapping[Holder, int]] | None = None
-    """`refused`, when that was a table; and all who had it, with their `times_let_go`."""
+    """The last denied table lock request, and the holders that blocked it with their release counts."""
     merged: int | None = None
-    """The lowest layer that others were merged into since the keeper was last told."""
+    """The lowest lock layer that others were merged into since the last report to the lock manager."""
     keys_got = 0
-    """How many values of keys a keeper has granted it."""
+    """The number of key values that the lock manager has locked for this transaction."""
     lapses = 0
-    """How often it has asked a keeper that was lost before it answered."""
+    """The number of lock requests during which the connection to the lock manager was lost."""
     has_lapsed = False
-    """Something may be `lapsed`."""
+    """Whether the transaction may have lost locks; `lapsed` says which."""
     plans: tuple[Plan, ...] = ()
-    """Of its first statements; looked at only then (`execution.lapses`)."""
+    """The plans of the transaction's first statements, examined if it loses locks (`query.execution.lapses`)."""
     tables_said: frozenset[int] = frozenset()
-    """In LOCK TABLE."""
+    """The tables that the transaction has named in LOCK TABLE."""
     needs: frozenset[Need] = frozenset()
-    """The privileges that its statements have needed, and so their relations; see `execution.outdated`."""
+    """The relations and privileges that the transaction's statements have used; see `query.execution.outdated`."""
     session: SessionLocks | None = None
-    """Set if its session has advisory locks, or has requested one during this transaction."""
+    """The session's advisory locks, if it holds any or has requested one during this transaction."""
     transaction_id = 0
-    """Assigned only when a statement asks for it."""
+    """The transaction id; 0 until a statement requests one."""
 
     def __init__(self) -> None:
         self.layers: list[dict[tuple[int, int], AbstractSet[int]]] = [{}]
-        """Its rows, by their table and the lock's strength; those behind a savepoint are a layer of their own."""
+        """The locked row ids by table and lock strength. Each savepoint starts a new layer."""
         self.noted: list[tuple[tuple[int, int], int]] = []
-        """Those that `RowLocks` looks up, in the order in which it got them: table, number, and how strong its lock was
-        before."""
+        """Undo log of this holder's entries in the index of `RowLocks`: table, row id and previous lock strength."""
         self.marks = [0]
-        """How many of them each layer has below it."""
+        """For each lock layer, the length of `noted` when the layer began."""
         self.has_committed = False
-        """It has changed something, and all can see it."""
+        """Whether the transaction has committed changes."""
         self.times_let_go = 0
-        """How often it has let go of rows or tables."""
+        """The number of times that this holder has released locks."""
         self.refused_at = 0
-        """What that was of the one who has refused this one last: whoever has let go since is not waited for."""
+        """The blocker's release count when a request was last denied. If it has grown since, the wait is skipped."""
         self.waits_for: Holder | None = None
         self.waiting: list[Callable[[], None]] = []
-        """Called when it has let go."""
+        """Callbacks to run when this holder releases locks."""
 
     def note(self, plan: Plan) -> None:
-        """Its transaction executes this."""
+        """Record a plan that the transaction executes."""
         if len(self.plans) < PLANS_MAX:
             self.plans += (plan,)
 
     def lapse(self) -> None:
-        """What it has by now keeps nobody at another node waiting any more."""
+        """Mark all locks held so far as lost: they no longer block transactions on other nodes."""
         self.has_lapsed = True
         for layer in filter(None, self.layers):
             layer[LAPSED] = {oid for oid, _ in layer}
 
     def lapsed(self) -> set[int]:
-        """The tables of such rows, and the keys of such values; negative: tables that it had as a whole."""
+        """Return the oids of the tables and unique keys on which locks were lost; negated for table-level locks."""
         return {oid for layer in self.layers for oid in layer.get(LAPSED, ())}
 
     def save(self) -> int:
-        """What `RowLocks.release` is to keep, to come back to this moment."""
+        """Start a lock layer for a savepoint, and return the number with which `RowLocks.release` rolls back to it."""
         if self.layers[-1] or self.session is not None:
             self._add_layer()
         return len(self.layers) - 1
@@ -88,7 +90,7 @@ class Holder:
         self.marks.append(len(self.noted))
 
     def forget(self, kept: int) -> None:
-        """Nobody will come back to a moment behind this one."""
+        """Merge all later lock layers into layer `kept`, because their savepoints no longer exist."""
         into = self.layers[kept]
         for layer in self.layers[kept + 1 :]:
             for key, numbers in layer.items():
@@ -102,14 +104,14 @@ class Holder:
         self.merged = kept if self.merged is None else min(self.merged, kept)
 
     def follow(self, merged: int, layer: int) -> None:
-        """Have the layers of the transaction that it stands for: that has forgotten some, and has this one."""
+        """Mirror the lock layers of a remote transaction: merge down to `merged`, then add layers up to `layer`."""
         if merged < len(self.layers):
             self.forget(merged)
         while len(self.layers) <= layer:
             self._add_layer()
 
     def has(self, table: int, numbers: AbstractSet[int], strength: int) -> bool:
-        """Whether it has locked all these rows in one way, which is at least as strong."""
+        """Return whether one of this holder's lock sets covers all these rows with at least this strength."""
         return any(
             whose == table and held >= strength and numbers <= own
             for layer in self.layers
@@ -117,7 +119,7 @@ class Holder:
         )
 
     def is_waited_for(self, other: Holder) -> bool:
-        """Whether the other one waits for this one, or for somebody who does."""
+        """Return whether `other` waits for this holder, directly or indirectly."""
         step: Holder | None = other
         while step is not None and step is not self:
             if step.in_the_way is not None:
@@ -134,8 +136,8 @@ class Holder:
         return self in seen
 
     def awaited(self) -> set[Holder]:
-        """All that have to let go before it goes on. Of those who share a row only one counts, as in PostgreSQL."""
-        first, others = self.waits_for, self.in_the_way  # once: a statement's thread may ask
+        """Return the holders that block this one. Only one sharer of a row lock counts, as in PostgreSQL."""
+        first, others = self.waits_for, self.in_the_way  # read once, because the caller may be another thread
         if first is None:
             return set()
         if others is None or others[0] is not self.refused:
@@ -144,16 +146,24 @@ class Holder:
 
 
 Scope = tuple[int, ...]
-"""Numbers of a table, and of the keys of which a new row of it locks a value; and tables `as_parent`."""
+"""What a cached insert lock covers: the oids of a table and of the keys that its inserts lock, and the referenced
+tables (`as_parent`).
+"""
 
 
 def as_parent(table: int) -> int:
-    """Stands for all references to a table's rows. While somebody has locked it, nobody makes one under a permit."""
+    """Return the lock id that stands for all foreign key references to a table.
+
+    While a transaction holds that lock, no reference may be added under a cached insert lock.
+    """
     return -table
 
 
 class Permit(Holder):
-    """Stands for all inserts that another node makes into a table without asking (`locking.permits`)."""
+    """A cached insert lock, which lets another node insert into a table without lock requests.
+
+    See `query.locking.permits`.
+    """
 
     def __init__(self, scope: Scope, call_back: Callable[[], None]) -> None:
         super().__init__()
@@ -161,18 +171,18 @@ class Permit(Holder):
         self._call_back: Callable[[], None] | None = call_back
 
     def call_back(self) -> None:
-        """Have it end soon."""
+        """Recall the cached lock from its node. Later calls do nothing."""
         call, self._call_back = self._call_back, None
         if call is not None:
             call()
 
 
 class Waiter:
-    """Takes a lock for a holder at the moment at which it is let go, before all who came later.
+    """A queued lock request, which is retried as soon as its blocker releases locks and before later requests.
 
     Args:
-        attempt: Takes it, or tells whom to wait for.
-        done: Called once, with whether to wait would be a deadlock.
+        attempt: Acquires the lock, or returns the blocking holder.
+        done: Called once: with False when the lock is acquired, with True if waiting would deadlock.
     """
 
     def __init__(self, holder: Holder, attempt: Callable[[], Holder | None], done: Callable[[bool], None]) -> None:
@@ -180,7 +190,7 @@ class Waiter:
         self._has_left = False
 
     def look(self) -> None:
-        """Try now, and again whenever he who is in the way has let go."""
+        """Try to acquire the lock now, and again whenever the blocker releases locks."""
         if self._has_left:
             return
         holder, other = self._holder, self._attempt()
@@ -192,7 +202,7 @@ class Waiter:
             other.waiting.append(self.look)
 
     def leave(self) -> None:
-        """It is not wanted any more."""
+        """Withdraw the lock request."""
         other, self._holder.waits_for, self._has_left = self._holder.waits_for, None, True
         if other is not None and self.look in other.waiting:
             other.waiting.remove(self.look)

@@ -1,4 +1,4 @@
-"""Tables that a change goes by without naming them. Under SERIALIZABLE they count as read."""
+"""Find the tables that a write reads implicitly through foreign keys. Under SERIALIZABLE they join the read set."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from query.execution.rules import NO_ACTION, references_to
 
 
 def read_by_rules(plan: Plan, catalog: Catalog, *, has_failed: bool) -> Iterator[int]:
-    """Where its actions look for rows; the store sees to other rules itself.
+    """Yield the tables that a plan's referential actions read. Certification covers the other constraints.
 
     Args:
-        has_failed: It has broken a rule, and so its client knows something of all tables that rules look at.
+        has_failed: The statement violated a constraint, which reveals to the client something about every table that
+            its constraints read.
     """
     changes = [part.does for part in plan.parts if isinstance(part.does, WrittenChange)]
     waiting = [each.table for each in changes if has_failed or _may_remove_keys(each, catalog)]

@@ -1,8 +1,9 @@
-"""A transaction whose locks have lapsed is refused, unless the check of its entry makes up for them.
+"""Reject the commit of a transaction that has lost its locks, unless certification alone makes it safe.
 
-That check sees whether locked rows were changed. But a lock may stand for anything else that its holders read or write,
-and who refers to a row, shares it, or locks its table leaves no trace on it.
-Of a lapse that its node has not heard of the ledger finds out, by its `reliance`. See docs/design/sql.md.
+Certification detects changes to locked rows. But an application may use a lock to protect other data, and references,
+shared locks and table locks leave no trace on a row.
+
+If the node has not noticed the loss, the lock epoch in the entry reveals it (`reliance`). See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -25,13 +26,12 @@ if TYPE_CHECKING:
 
 
 def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
-    """It is about to propose its changes. Values of keys, and tables that definitions lock, are left to the store.
+    """Raise 40001 before the commit if the transaction has lost locks that it depends on.
+
+    Locks on key values and the table locks of DDL are left to certification.
 
     Args:
-        checked: Its entry is refused if anything in these tables has changed.
-
-    Raises:
-        SqlError: 40001.
+        checked: The tables in which any concurrent change makes the commit fail.
     """
     lapsed = transaction.holder.lapsed()
     whole = {oid for oid in transaction.holder.tables_said if -oid in lapsed}
@@ -43,7 +43,10 @@ def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
 
 
 def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance | None:
-    """What the entry with these rows has to say of its locks, if anything; it takes no more of them."""
+    """Return the lock epoch and the locked and referenced tables for the commit entry, or None if it needs none.
+
+    The transaction must take no further locks.
+    """
     referred: tuple[int, ...] = ()
     for each in rows:
         for key in transaction.catalog.table(each.table).foreign_keys:
@@ -59,14 +62,17 @@ def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance 
 
 
 def tables_locked(transaction: Transaction) -> tuple[int, ...]:
-    """See `Reliance.locked`. Without those whose locks have lapsed: `refuse_lapsed` has found that it needs none."""
+    """Return the tables for which the commit relies on explicit locks (`Reliance.locked`).
+
+    Tables whose locks were lost are omitted: `refuse_lapsed` has found those locks unnecessary.
+    """
     lapsed = transaction.holder.lapsed()
     said = {oid for oid in transaction.holder.tables_said if -oid not in lapsed}
     return tuple(oid for oid in said.union(transaction.locked.tables) - lapsed if oid in transaction.stored.objects)
 
 
 def _keeps_to(transaction: Transaction, table: Table, *, is_whole: bool) -> bool:
-    """Whether it has to do with this table alone, and all that it has found there is checked with its entry."""
+    """Return whether the transaction used only this table, and certification covers everything that it read there."""
     plans, catalog = transaction.holder.plans, transaction.catalog
     if len(plans) == PLANS_MAX or catalog is not transaction.stored or not transaction.tools.overlay.has_only_rows:
         return False

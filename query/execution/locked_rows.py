@@ -1,9 +1,9 @@
-"""Rows that SELECT … FOR UPDATE, and its like, has locked for a transaction.
+"""Track the rows that a transaction locks with FOR UPDATE, FOR SHARE and their variants.
 
-A function of the statement asks for each row as it is found. It cannot wait in the middle: if somebody else has the
-row, the statement ends, and begins anew when he is through. Where another node keeps the locks the rows are only noted,
-and asked for behind the statement. Locks may lapse, so the transaction's entry says what these rows were like, and is
-refused if one of them has changed.
+A SQLite callback locks each row as the query finds it. The callback cannot wait, so on a conflict the statement aborts
+and restarts once the lock is released. If the lock manager is on another node, the rows are collected and requested
+after the statement. Locks can be lost, so the commit entry records the rows' versions and is rejected if one has
+changed.
 """
 
 from __future__ import annotations
@@ -34,22 +34,22 @@ from query.types import Value
 LOOKED_UP_MAX = 1000
 
 SHARED_MAX = 1000
-"""Rows of a transaction that its entry only looks at, in one step. Further ones are told as changed."""
+"""Share-locked rows that a commit only verifies, in one step. Further ones are sent as no-op updates."""
 
 KEY_BYTES_MAX = 256
-"""A row with longer keys is known by its stamp."""
+"""A row locked FOR KEY SHARE whose keys are longer than this is verified by its version stamp instead."""
 
 STAMP = (0,)
-"""See `RowsSeen.columns`."""
+"""The column list that selects a row's version stamp, and so covers the whole row; see `RowsSeen.columns`."""
 
 NOWAIT, SKIP_LOCKED = "nowait", "skip locked"
 
 Staying = tuple[tuple[int, ...], tuple[Value, ...]]
-"""Columns of a row, and their values."""
+"""The columns of a share-locked row that must not change, and their values."""
 
 
 class RowTaken(Exception):
-    """A statement has to wait for another transaction, and to begin anew then."""
+    """Aborts a statement that needs a lock held by another transaction. It waits and then restarts."""
 
     def __init__(self, holder: Holder) -> None:
         super().__init__(holder)
@@ -58,85 +58,85 @@ class RowTaken(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """The rows that others may have locked, too."""
+    """The share-locked rows that a commit verifies without changing them."""
 
     seen: tuple[RowsSeen, ...]
-    as_changes: tuple[TableChanges, ...]  # for a mesh that is not at `SHARING_LEVEL`
+    as_changes: tuple[TableChanges, ...]  # the same rows as no-op updates, for a mesh below `SHARING_LEVEL`
 
 
 class LockedRows:
-    """Those of one transaction.
+    """The rows that one transaction has locked explicitly, and their versions for the commit.
 
     Args:
-        locks: Of the process.
-        holder: The transaction.
-        now: What everybody else sees by now.
+        locks: The process's lock table.
+        holder: The transaction's lock state.
+        now: Reads the latest committed state.
     """
 
     _before: list[tuple[int, int, int | None, Staying | None]] | None = None
-    """From the first savepoint on: tables and rows, with what `_stamps` and `shared` had of them before a change."""
+    """Undo log, kept from the first savepoint on: table, row id, and the row's old `_stamps` and `shared` values."""
 
     since = 0
-    """See `Reliance`."""
+    """The log index from which the transaction's reads may depend on its locks, or 0; see `Reliance`."""
 
     def __init__(self, locks: RowLocks, holder: Holder, now: ShortReads) -> None:
         self._locks = locks
         self._now = now
         self._holder = holder
         self._stamps: dict[int, dict[int, int]] = {}
-        """By table and row."""
+        """The version stamps of the locked rows, by table and row id."""
         self.shared: dict[tuple[int, int], Staying] = {}
-        """Those of them that are only shared: the columns that have to stay, and their values."""
+        """For each row that is only share-locked: the columns that must not change, and their values."""
         self._outdated: set[tuple[int, int, int]] = set()
-        self._last: dict[tuple[int, int, int], int] = {}  # with the strengths
+        self._last: dict[tuple[int, int, int], int] = {}  # lock strengths of the rows in `found`
         self.wanted: dict[tuple[int, int, str], set[int]] = {}
-        """What the statement has found, and the keeper is to be asked for: by table, strength and how it waits."""
+        """The row ids to request from the remote lock manager, by table, lock strength and wait policy."""
         self.parents: set[int] = set()
-        """Tables, `as_parent`, of which the statement has found a row FOR UPDATE that others may come to refer to."""
+        """The foreign key targets (`as_parent`) in which the statement has found a row FOR UPDATE."""
         self._skipped: set[tuple[int, int]] = set()
         self._fetched: dict[tuple[int, Value], Row] = {}  # see `fetch_keys`
 
     def __bool__(self) -> bool:
-        """Whether there are any."""
+        """Return whether any row is locked."""
         return bool(self._stamps)
 
     @property
     def tables(self) -> Iterable[int]:
-        """That they are of."""
+        """The oids of the tables that have locked rows."""
         return self._stamps
 
     @property
     def found(self) -> Iterable[tuple[int, int, int]]:
-        """Table, number and stamp of each row that the statement under way has found."""
+        """The table, row id and version stamp of each row that the current statement has selected for locking."""
         return self._last
 
     def rely(self, sqlite: apsw.Connection) -> None:
-        """What the transaction reads from now on may go by a lock: of these rows, a table, or a new reference."""
+        """Record the current log index, once: later reads may depend on a row, table or foreign key lock."""
         if not self.since:
             self.since = sqlite.execute("SELECT max(entry) FROM store.changed").get
 
     def rely_since(self, since: int) -> None:
-        """Another process says so."""
+        """Merge the `since` log index that another process recorded, keeping the earlier one."""
         self.since = min(self.since, since) or self.since or since
 
     def packed(self) -> bytes:
-        """What they were like, for another process that goes on with the transaction."""
+        """Serialize the locked rows' versions for another process that continues the transaction."""
         packed: bytes = msgpack.packb((self._stamps, self.shared, self.since))
         return packed
 
     def take_over(self, packed: bytes) -> None:
-        """Go by what was `packed` there."""
+        """Restore the state that `packed` serialized in another process."""
         self._stamps, self.shared, since = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
         self.rely_since(since)
 
     def save(self) -> int:
-        """SAVEPOINT."""
+        """Start a savepoint, and return the position to pass to `roll_back_to`."""
         if self._before is None:
             self._before = []
         return len(self._before)
 
     def roll_back_to(self, saved: int) -> None:
-        """What was locked since may be changed by others again."""
+        """Forget the rows locked since a savepoint, so that the commit no longer verifies them."""
         while self._before and len(self._before) > saved:
             table, row, stamp, staying = self._before.pop()
             if stamp is not None:
@@ -151,36 +151,36 @@ class LockedRows:
                 self.shared[table, row] = staying
 
     def begin_statement(self) -> None:
-        """It has found no row yet."""
+        """Clear the rows collected by the previous statement or attempt."""
         self._last.clear()
         self._fetched.clear()
         self.wanted.clear()
         self.parents.clear()
 
     def skip_none(self) -> None:
-        """Another statement follows: what others had may be free by now."""
+        """Forget the rows that SKIP LOCKED skipped, because they may be free for the next statement."""
         self._skipped.clear()
 
     def pass_over(self, table: Table, rows: Iterable[int], wait: str) -> None:
-        """The keeper says that others have these; raises as `take`."""
+        """Handle rows that the lock manager reports as locked: raise 55P03 for NOWAIT, or else skip them."""
         if wait == NOWAIT:
             raise _not_obtained(table)
         self._skipped.update((table.oid, row) for row in rows)
 
     def take(self, table: Table, row: int, stamp: int, strength: int, wait: str) -> bool:
-        """Lock a row that a statement has found; False: it is to be passed over.
+        """Lock a row that a statement has found. Return False if SKIP LOCKED skips it.
 
         Args:
-            strength: See `bind.locking.STRENGTHS`.
-            wait: What happens if somebody else has it: "", `NOWAIT`, `SKIP_LOCKED`.
+            strength: See `query.bind.locking.STRENGTHS`.
+            wait: The wait policy: "", `NOWAIT` or `SKIP_LOCKED`.
 
         Raises:
-            RowTaken: Somebody else has it.
+            RowTaken: Another transaction holds a conflicting lock.
             SqlError: 55P03, the same with NOWAIT.
         """
         other = None
         if self._locks.keeper is None:
-            # As a writer, which its commit makes it. NOWAIT and SKIP LOCKED speak of rows alone.
+            # Lock the table as a writer, which the commit will be. NOWAIT and SKIP LOCKED apply only to rows.
             says_so = self._locks.tables or strength == KEY_SHARE  # see `has_rows_of`
             if says_so and (other := self._locks.take_table(self._holder, table.oid, WRITING)):
                 raise RowTaken(other)
@@ -200,7 +200,7 @@ class LockedRows:
         raise RowTaken(other)
 
     def fetch_keys(self, connection: Connection, stored: Catalog) -> None:
-        """Read the sharded rows that the statement has found FOR KEY SHARE, because `keep` cannot wait for a holder."""
+        """Prefetch the keys of sharded rows locked FOR KEY SHARE, because `keep` cannot wait for other nodes."""
         wanted: dict[int, list[Row]] = {}
         for (table, row, _), strength in self._last.items():
             if strength == KEY_SHARE and isinstance(stored.find(table), ShardedTable):
@@ -211,7 +211,7 @@ class LockedRows:
                 self._fetched[table, number] = (number, *(values[column - 1] for column in columns))
 
     def _keys_of(self, sqlite: apsw.Connection, stored: Catalog, table: int, row: int) -> Staying | None:
-        """The columns of a row's keys, and their values; None: they are long, or gone."""
+        """Return a row's key columns and their values, or None if they are too long or the row is deleted."""
         columns = _key_columns(stored, table)
         listed = "".join(f", c{number}" for number in columns)
         text = f"SELECT _id{listed} FROM store.t{table} WHERE _id = ?"
@@ -219,19 +219,19 @@ class LockedRows:
         return (columns, found[1:]) if found and len(msgpack.packb(found)) <= KEY_BYTES_MAX else None
 
     def keep(self, sqlite: apsw.Connection, stored: Catalog, *, is_snapshot: bool) -> bool:
-        """The statement has found all its rows; False: one has changed before it was locked, look again.
+        """Record the statement's locked rows. Return False, for a restart, if one changed before it was locked.
 
         Args:
-            is_snapshot: The transaction would not see another state.
+            is_snapshot: The transaction has a fixed snapshot, so a restart would not help.
 
         Raises:
-            SqlError: 40001, in such a transaction.
+            SqlError: 40001 if a row has changed and a restart would not help.
         """
         if is_snapshot:
             self.refuse_old(self._last)
         for table, row, stamp in () if is_snapshot else self._last:
             if sqlite.execute(stamp_query(stored, table), (row, stamp)).get != stamp:
-                if (table, row, stamp) in self._outdated:  # it is as the transaction has changed it: no other comes
+                if (table, row, stamp) in self._outdated:  # the transaction's own stale copy: a restart won't help
                     raise SqlError("40001", "could not serialize access due to concurrent update")
                 self._outdated.add((table, row, stamp))
                 return False
@@ -254,11 +254,9 @@ class LockedRows:
         return True
 
     def refuse_old(self, found: Iterable[tuple[int, int, int]]) -> None:
-        """See that rows of a transaction that sees an old state are still as they were. If there are many, the last
-        ones are left to the end of the transaction, which is told the same.
+        """Raise 40001 if rows read in the transaction's snapshot have since been changed or deleted.
 
-        Raises:
-            SqlError: 40001.
+        Rows beyond `LOOKED_UP_MAX` are left to the commit, which raises the same error.
         """
         for table, row, stamp in islice((each for each in found if each[1] > 0), LOOKED_UP_MAX):
             now = self._now.stamp(table, row, stamp)
@@ -267,10 +265,10 @@ class LockedRows:
                 raise SqlError("40001", f"could not serialize access due to concurrent {what}")
 
     def check(self, found: Iterable[tuple[int, int, int]]) -> None:
-        """See that nobody at another node has changed rows that are found again: tables, numbers and stamps.
+        """Raise 40001 if another node has changed a row that this transaction locked earlier.
 
-        Raises:
-            SqlError: 40001.
+        Args:
+            found: The table, row id and version stamp of each row just read.
         """
         for table, row, stamp in interrupts.checked(found if self._stamps else ()):
             if (
@@ -282,12 +280,11 @@ class LockedRows:
     def unchanged(
         self, changes: Sequence[ChangedRows], catalog: Catalog, *, shares: bool = False
     ) -> Iterable[ChangedRows]:
-        """Those that the transaction has not changed itself, as changes of nothing: the store looks whether they are
-        still the same.
+        """Yield the locked but unmodified rows as no-op updates, so that the commit verifies their versions.
 
         Args:
-            changes: All that the transaction has changed.
-            shares: Without those `to_look_at`.
+            changes: All changes of the transaction.
+            shares: Omit share-locked rows, which `to_look_at` returns.
         """
         emptied = {each.table for each in changes if each.emptied}
         for table, stamps in self._stamps.items():
@@ -303,7 +300,7 @@ class LockedRows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
 
     def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> Shared | None:
-        """Those that are `shared`, if any are, for an entry with these changes."""
+        """Return the share-locked rows for a commit with these changes to verify, or None if there are none."""
         if not self.shared:
             return None
         own = {

@@ -1,7 +1,7 @@
-"""Rows that a transaction has changed, or locked: whoever wants them waits for its end.
+"""Row locks, held until their transaction ends, and deadlock detection.
 
-Where those who wait form a cycle, the last one of them is told so. The locks of the leader's process count for the
-whole mesh (`query/locking`).
+The transaction whose wait would close a cycle gets the deadlock error. The lock table of the leader's SQL process
+serves the whole mesh (`query.locking`).
 
 Source: PostgreSQL 15, section 13.3.2, "Row-Level Locks".
 """
@@ -30,32 +30,34 @@ if TYPE_CHECKING:
     from query.locking.asking import KeeperElsewhere
 
 Rows = Mapping[int, AbstractSet[int]]
-"""Numbers of rows, by their table; or hashes of values, by the key that they are of."""
+"""Lock targets: row ids by table oid, or hashes of key values by the key's oid."""
 
 Keys = Mapping[int, Rows]
-"""What the rules between rows lock, by strength. `UPDATE`: values of keys that a transaction has written or removed.
-Weaker ones: rows that it refers to, or that are in its way."""
+"""The locks that constraint checks need, by strength.
+
+`UPDATE` has the key values that were written or removed. Weaker strengths have referenced or conflicting rows.
+"""
 
 KEY_SHARE, SHARE, NO_KEY_UPDATE, UPDATE = range(4)
-"""Strengths of locks, as `bind.locking.STRENGTHS` counts them."""
+"""Row lock strengths, numbered as in `query.bind.locking.STRENGTHS`."""
 
 REMOVAL = 4
-"""Of a row that is deleted, or may get another key."""
+"""The lock strength for a row that is deleted, or whose key may change."""
 
 NO_LOCK = -1
-"""Weaker than the weakest: who wants it waits for a `REMOVAL` alone, and has nothing then."""
+"""A pseudo-strength that waits only for a `REMOVAL` lock, and acquires nothing."""
 
 CONFLICT = 3
-"""Two locks of a row exclude each other if their strengths add up to this: PostgreSQL's table of them says the same."""
+"""Two row locks conflict if their strengths add up to at least this, which reproduces PostgreSQL's conflict table."""
 
 
 FEW_ROWS = 1000
-"""Of one transaction: so many are looked up by their numbers. Where one has more, whoever comes looks into its sets."""
+"""Locked rows per transaction that are indexed by row id. Beyond that, conflict checks search its own sets."""
 
 
 @dataclass(frozen=True, slots=True)
 class RowsTaken:
-    """What a statement wants to lock, and somebody else has."""
+    """A row lock request that conflicts with another transaction's lock."""
 
     table: int
     numbers: AbstractSet[int]
@@ -63,28 +65,31 @@ class RowsTaken:
 
 
 class RowLocks:
-    """Those of one process; statements take them in any thread.
+    """The lock table of one process. Statements may take locks from any thread.
 
-    Most transactions have a few rows, and there are many of them: a row finds its holders. One may have a million rows,
-    and is to end in a moment: its sets are its own, and whoever comes looks into them.
+    The rows of the many small transactions are indexed, so that a row leads to its holders. A large transaction keeps
+    its rows only in its own sets, which conflict checks search, so that releasing a million locks is quick.
     """
 
     def __init__(self) -> None:
-        self._holders: dict[tuple[int, int], dict[Holder, int]] = {}  # and their locks' strengths, by table and number
+        self._holders: dict[tuple[int, int], dict[Holder, int]] = {}  # holders and strengths, by table and row id
         self._large: dict[Holder, None] = {}
         self._keyed: set[Holder] = set()
         self._lock = threading.Lock()
         self.tables = TableLocks()
         self.keeper: KeeperElsewhere | None = None
-        """Who has to be asked instead of `take`; None: the locks are kept here."""
+        """The remote lock manager, to use instead of `take`; None if this process manages the locks."""
         self.tenure: int | None = None
-        """Of the locks that are kept here; None: the mesh knows of no such thing."""
+        """The lock epoch of this process's locks; None if the mesh does not use lock epochs."""
         self.permits: list[Permit] = []
-        """That other nodes have from here, and those of `let_refer`."""
+        """The cached insert locks granted to other nodes, and to local transactions by `let_refer`."""
         self.are_handed_on = False
-        """Other nodes ask here, and get rows as they are let go: who only woke up then would never find them free."""
+        """Whether released locks pass directly to the first waiter.
+
+        Set while other nodes request locks here: a local waiter that merely woke up would always lose to them.
+        """
         self.writers: Callable[[int], Iterable[Holder]] = lambda table: ()
-        """The sessions' transactions that have changed a table; see `TableLocks.closing`."""
+        """Returns the local transactions that have written to a table; see `TableLocks.closing`."""
         self.advisory: AdvisoryNode | None = None
         self.remote_holders: Callable[[], Iterable[Holder]] = tuple
         """The transactions of other nodes that have requested locks here."""
@@ -96,7 +101,7 @@ class RowLocks:
             return self._blocked.union(self.tables.holders(), self._large, *self._holders.values())
 
     def go_by(self, keeper: KeeperElsewhere | None) -> None:
-        """The locks are kept there from now on, and those that anybody has have lapsed."""
+        """Switch to another lock manager (None: this process), and mark all current locks as lost."""
         self.keeper, self.tables.are_elsewhere = keeper, keeper is not None
         with self._lock:
             referring = (permit.waits_for for permit in self.permits if permit.waits_for is not None)
@@ -104,19 +109,19 @@ class RowLocks:
                 holder.lapse()
 
     def tenure_of(self, holder: Holder) -> int | None:
-        """One under which it has had all that it has by now."""
+        """Return the lock epoch in which the holder held all its locks, or `NO_TENURE` if it has lost some."""
         if self.tenure is None:
             return None
         return NO_TENURE if holder.has_lapsed else (self.keeper or self).tenure
 
     def lapse_if_elsewhere(self, holder: Holder) -> None:
-        """For a thread that has just taken a row: `go_by` may have come in between."""
+        """Mark a holder's locks as lost if the lock manager moved to another node while a thread was taking them."""
         if self.keeper is not None:
             with self._lock:
                 holder.lapse()
 
     def take(self, holder: Holder, rows: Rows, strength: int = UPDATE) -> Holder | None:
-        """Have all of these rows, or none of them; returns who has one."""
+        """Lock all these rows or none. Return a blocking holder, or None on success."""
         with self._lock:
             for table, numbers in rows.items():
                 other = self._other(holder, table, numbers, strength)
@@ -129,7 +134,7 @@ class RowLocks:
         return None
 
     def give(self, holder: Holder, rows: Rows, strength: int, *, are_keys: bool) -> None:
-        """The keeper has granted these, whoever still seems to have them here."""
+        """Record locks that the remote lock manager has granted, without checking for local conflicts."""
         with self._lock:
             for table, numbers in rows.items():
                 self._give(holder, table, numbers, strength)
@@ -137,7 +142,7 @@ class RowLocks:
             self._keyed.add(holder)
 
     def to_skip(self, holder: Holder, taken: RowsTaken) -> tuple[int, ...]:
-        """Some rows that others have: of these, and of those that a query will probably find instead."""
+        """Return locked rows for SKIP LOCKED to skip: some requested ones, and some that a retry would likely find."""
         table = taken.table
 
         def some(numbers: Iterable[int]) -> Iterable[int]:
@@ -151,7 +156,7 @@ class RowLocks:
         return tuple(found)
 
     def _other(self, holder: Holder, table: int, numbers: AbstractSet[int], strength: int) -> Holder | None:
-        """Who has one of the rows in a way that excludes a lock of this strength."""
+        """Return another holder whose lock on one of the rows conflicts with this strength, or None."""
         wanted: Iterable[int] = numbers
         if len(numbers) > len(self._holders):
             wanted = [number for whose, number in self._holders if whose == table and number in numbers]
@@ -186,14 +191,14 @@ class RowLocks:
 
     @property
     def have_keys(self) -> bool:
-        """Whether anybody may have to wait for more than rows that are there."""
+        """Whether any transaction holds locks for its constraint checks, so that even inserts may have to wait."""
         return bool(self._keyed)
 
     def take_keys(self, holder: Holder, keys: Keys, *, is_last: bool) -> Holder | None:
-        """The same as `take` for values of keys.
+        """Lock key values and referenced rows. Return a blocking holder, or None on success.
 
         Args:
-            is_last: The transaction ends at once, and nobody needs to be prepared to wait for it.
+            is_last: The transaction commits right away, so it need not count for `have_keys`.
         """
         if keys and not is_last:
             if self.permits and (permit := self._call_back(holder, keys.get(UPDATE, ()))) is not None:
@@ -209,8 +214,10 @@ class RowLocks:
         return None
 
     def let_refer(self, holder: Holder, parents: Scope) -> bool:
-        """Whether a transaction that is about to commit may leave its references to the store, without locking rows.
-        Then it has a permit of its own until it ends. For `parents` see `as_parent`."""
+        """Return whether a committing transaction may leave its foreign keys to certification, and lock no rows.
+
+        If so, it holds a cached insert lock on the referenced tables (`as_parent`) until it ends.
+        """
         if self.keeper is not None or self.tables.are_intended(parents):
             return False
         permit = Permit(parents, lambda: None)
@@ -220,12 +227,12 @@ class RowLocks:
         return True
 
     def end_permit(self, permit: Permit) -> None:
-        """All that it stood for is committed, or refused."""
+        """Release a cached insert lock, once all writes made under it are committed or rejected."""
         self.permits.remove(permit)
         self.release(permit)
 
     def take_table(self, holder: Holder, table: int, mode: str) -> Holder | None:
-        """Lock a table, or tell who has it, or rows of it, in a way that excludes this mode."""
+        """Lock a table, or return a holder whose table or row locks conflict with this mode."""
         holder.refused = table, mode
         if table < 0:  # `as_parent`
             self.tables.intend(holder, (table,))
@@ -239,7 +246,7 @@ class RowLocks:
                 holder.in_the_way = None
                 return None
             others += self.tables.against(holder, table, mode)
-            who = next(filter(holder.is_waited_for, others), who)  # a cycle is not to hide behind somebody who is idle
+            who = next(filter(holder.is_waited_for, others), who)  # an idle blocker must not hide a deadlock
             holder.in_the_way = holder.refused, {each: each.times_let_go for each in others}
             holder.refused_at = who.times_let_go
             return who
@@ -249,13 +256,16 @@ class RowLocks:
         return [each for each in dict.fromkeys(noted) | self._large if each is not but and has_rows_of(each, table)]
 
     def may_permit(self, scope: Scope) -> bool:
-        """Whether no insert would have to wait. A value that is only referred to is there, and keeps nobody waiting."""
+        """Return whether a cached insert lock can be granted, because no insert in its scope would have to wait.
+
+        A key that is only referenced already exists, so it blocks no insert.
+        """
         with self._lock:
             has_keys = any((oid, UPDATE) in layer for each in self._keyed for layer in each.layers for oid in scope[1:])
             return not has_keys and all(map(self.tables.is_open, scope[:1])) and not self.tables.are_intended(scope[1:])
 
     def _call_back(self, holder: Holder, oids: Collection[int]) -> Permit | None:
-        """Ask for all permits that concern these tables or keys; returns one to wait for."""
+        """Recall all cached insert locks on these tables or keys, and return one to wait for."""
         found = None
         for permit in self.permits:
             if not permit.scope.isdisjoint(oids) and permit.waits_for is not holder:
@@ -264,12 +274,12 @@ class RowLocks:
         return found
 
     def who_has(self, holder: Holder, taken: RowsTaken) -> Holder | None:
-        """Who still has, or has again, what was taken."""
+        """Return the holder that now blocks a previously denied request, or None."""
         with self._lock:
             return self._other(holder, taken.table, taken.numbers, taken.strength)
 
     def call_when_ended(self, holder: Holder, other: Holder, call: Callable[[], None]) -> bool:
-        """Have this called as soon as somebody who `wait`s would go on; False: he would have to wait for himself."""
+        """Schedule `call` for when `other` releases locks. Return False if that wait would deadlock."""
         if holder.is_waited_for(other):
             return False
         holder.waits_for = other
@@ -277,10 +287,10 @@ class RowLocks:
         return True
 
     async def wait(self, holder: Holder, other: Holder) -> None:
-        """Until the other one, who has just refused this one, has ended or has gone back to a savepoint.
+        """Wait until the blocking transaction ends or rolls back to a savepoint.
 
         Raises:
-            SqlError: 40P01, the other one waits for this one.
+            SqlError: 40P01 if the wait would deadlock.
         """
         self._blocked.add(holder)
         try:
@@ -290,14 +300,14 @@ class RowLocks:
 
     async def _wait(self, holder: Holder, other: Holder) -> None:
         if other.times_let_go != holder.refused_at:
-            return  # the thread that was refused, and this loop, do not see it at one moment
+            return  # the blocker has released locks since the statement's thread was denied
         if self.are_handed_on and holder.refused is not None:
             await self._wait_in_turn(holder, *holder.refused)
             return
         ended = trio.Event()
 
         def wake() -> None:
-            holder.waits_for = None  # now: the other one may want something of this one before this task runs
+            holder.waits_for = None  # clear it now: `other` may request one of our locks before this task runs
             ended.set()
 
         if not self.call_when_ended(holder, other, wake):
@@ -311,7 +321,7 @@ class RowLocks:
 
     async def _wait_in_turn(self, holder: Holder, what: Rows | int, how: int | str) -> None:
         def attempt() -> Holder | None:
-            if self.keeper is not None:  # another node has come to lead
+            if self.keeper is not None:  # another node has become the leader
                 return None
             if isinstance(what, int):
                 return self.take_table(holder, what, str(how))
@@ -327,7 +337,7 @@ class RowLocks:
             waiter.leave()
 
     def release(self, holder: Holder, *, kept: int | None = None) -> None:
-        """Its transaction has ended, or has gone back to where `Holder.save` gave this number."""
+        """Release all of a holder's locks, or only those taken since `Holder.save` returned `kept`."""
         if self.keeper is not None:
             self.keeper.release(holder, kept)
         if holder.session is not None:
@@ -359,7 +369,7 @@ class RowLocks:
 
 
 def deadlock() -> SqlError:
-    """What he is told who would close a cycle."""
+    """Return the error for the transaction whose wait would close a cycle."""
     return SqlError("40P01", "deadlock detected", hint="See server log for query details.")
 
 
@@ -367,7 +377,7 @@ NOBODY: Mapping[Holder, int] = {}
 
 
 def _has_any(holder: Holder, table: int, numbers: AbstractSet[int], strength: int) -> bool:
-    """Whether it has one of the rows in a way that excludes a lock of this strength."""
+    """Return whether the holder's lock on one of the rows conflicts with this strength."""
     return any(
         whose == table and held + strength >= CONFLICT and not _are_apart(own, numbers)
         for layer in holder.layers

@@ -1,6 +1,6 @@
-"""What goes from one process to the other when a transaction's rows do (docs/design/sql.md).
+"""The state that is transferred when a transaction moves between the SQL process and the worker.
 
-Rows keep the versions of the overlay that made them, so a savepoint means the same on both sides.
+Rows keep their overlay versions, so a savepoint means the same in both processes. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -9,25 +9,25 @@ from mesh.dataclass import dataclass
 from query.types import Value
 
 MovedRow = tuple[int, int, int, int, tuple[Value, ...] | None]
-"""Its table, the version that made it, and what a `ChangedRow` has."""
+"""A transferred row: its table, the overlay version that wrote it, and the fields of `ChangedRow`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """How far an overlay has come."""
+    """The counters of a transaction's overlay, and the tables and columns that it has written."""
 
     version: int
-    new: int  # the number of the last new row
-    count: int  # of changes of rows
-    touched: tuple[tuple[int, tuple[int, ...] | None], ...]  # columns, by the tables that were written; None: any
+    new: int  # the id of the last inserted row
+    count: int  # the number of row changes
+    touched: tuple[tuple[int, tuple[int, ...] | None], ...]  # written columns by table; None means any
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What statements and the commit go by, besides the rows."""
+    """The state, other than its rows, that another process needs to continue and commit a transaction."""
 
     extent: Extent
-    entries: tuple[tuple[int, int], ...]  # that the definitions of the rows' tables are from
+    entries: tuple[tuple[int, int], ...]  # each written table, and the log index of its definition
     has_snapshot: bool
     locked: bytes  # see `LockedRows.packed`
     deferred: tuple[tuple[int, bool], ...]  # see `Timing.said`

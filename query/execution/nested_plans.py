@@ -44,7 +44,7 @@ class NoVariables:
 
 
 class NestedPlans:
-    """The plans of one session, for the catalog that it used last."""
+    """One session's cache of plans for procedural code. It is cleared when the catalog changes."""
 
     def __init__(self) -> None:
         self._catalog: Catalog | None = None

@@ -1,15 +1,14 @@
-"""What a transaction has changed, and nobody else sees yet: in temporary tables of its own connection.
+"""The overlay: a transaction's uncommitted changes, in temporary tables of its own SQLite connection.
 
-For a table `t17` there is one in memory, `x17`, with each version of each row that the transaction has made, and a
-temporary view `t17` that shows the table with them: to SQLite temporary names come first, so all statements find it by
-themselves. Versions are numbered, and a later one is laid over an earlier one: to go back to a savepoint is to remove
-what came behind it.
+For a table `t17`, the in-memory table `x17` holds every row version that the transaction has written. A temporary view
+`t17` merges them with the committed rows. SQLite resolves temporary names first, so statements use the view without
+being rewritten. Each write has a version number, and rolling back to a savepoint removes the later versions.
 
-    x17    _n, _id, _stamp, _made, _over, _gone, c1, c2 …    made and laid over by these versions
+    x17    _n, _id, _stamp, _made, _over, _gone, c1, c2 …    written at version _made, superseded at _over
 
-Rows come here when a statement has to see them (`Overlay.see`). To make the table and the view takes longer than all
-else in a short transaction, so they stay for the next ones, empty, unless statements read by the view in vain. Tables
-that a COPY has made large move to disk (`execution.overlay_spill`).
+Rows are flushed to these tables when a statement has to read them (`Overlay.see`). Creating the table and the view
+would dominate a short transaction, so they are kept, empty, for later ones, unless too many reads use the view
+needlessly. Tables that a COPY has made large move to disk (`query.execution.overlay_spill`).
 """
 
 from __future__ import annotations
@@ -39,11 +38,13 @@ if TYPE_CHECKING:
     from query.spill.files import Spill
 
 UNSEEN_MAX = 1000
-"""Rows of a table that are kept in memory alone."""
+"""Changed rows per table that are buffered before they are flushed to its temporary table."""
 
 IN_VAIN_MAX = 16
-"""Statements that read by a view behind which nothing was changed, before it goes: SQLite plans some of them worse.
-For one with ORDER BY it goes at once: by the view SQLite may sort all rows, where an index has them in order."""
+"""Reads through an overlay view that holds no changes before it is dropped, because views can worsen SQLite's plans.
+
+A read with ORDER BY drops it immediately: through the view, SQLite may sort all rows instead of using an index.
+"""
 
 TEXTS_KEPT = 1000
 
@@ -52,10 +53,10 @@ _TABLES = re.compile(r"\bt(\d+)\b")
 
 
 class Overlay:
-    """The changes of one transaction after the other.
+    """The uncommitted changes of a session's current transaction. Successive transactions reuse the object.
 
     Args:
-        connection: Whose temporary tables they are.
+        connection: The connection that owns the temporary tables.
     """
 
     def __init__(self, connection: apsw.Connection) -> None:
@@ -65,27 +66,27 @@ class Overlay:
         self._unseen: dict[int, Unseen] = {}
         self._touched: dict[int, frozenset[int] | None] = {}
         self._shown: dict[int, Shown] = {}
-        self._unused: dict[int, int] = {}  # those with nothing in them, and how many statements have read them so
-        self._altered: set[int] = set()  # whose temporary tables have columns that others of them have not
+        self._unused: dict[int, int] = {}  # empty overlay tables, and the number of reads through each
+        self._altered: set[int] = set()  # tables whose temporary table has been adapted to DDL
         self.stored: Catalog | None = None
         self.shards: ShardedReads | None = None  # once the session has used a sharded table
         self._live = LiveColumns()
         self._versions = 0
         self._new = 0
-        self._count = 0  # of rows that were changed since the transaction began, as often as they were
+        self._count = 0  # row changes since the transaction began, counting repeats
         self._is_changed = False
         self.lays_late = False
-        """Many rows stay in memory until `lay_many`, or until they are looked at: often the commit comes first."""
+        """Whether large writes stay buffered until `lay_many` or a read, because the commit often comes first."""
         self.is_query_open = False
-        """SQLite drops no table meanwhile."""
+        """Whether a query is open on the connection, during which SQLite cannot drop tables."""
 
     @property
     def version(self) -> int:
-        """Of the last change; to come back to by `undo`."""
+        """The version of the latest write, to which `undo` can later return."""
         return self._versions
 
     def new_row(self) -> int:
-        """A number for a row that is new."""
+        """Allocate a provisional, negative id for an inserted row."""
         self._new -= 1
         return self._new
 
@@ -96,24 +97,23 @@ class Overlay:
 
     @property
     def has_few_rows(self) -> bool:
-        """Whether all that was changed is looked at in a moment."""
+        """Whether the changes are few enough to process without delaying the event loop."""
         return self._count <= UNSEEN_MAX
 
     @property
     def tables(self) -> list[Table]:
-        """Those that the transaction has changed, or made."""
+        """The tables that the transaction has changed or created."""
         shown = {oid: shown.table for oid, shown in self._shown.items() if oid not in self._unused}
         return list((shown | {oid: unseen.table for oid, unseen in self._unseen.items()}).values())
 
     def has_written(self, table: int) -> bool:
-        """Whether the transaction has changed rows of it, be they rolled back since."""
+        """Return whether the transaction has written rows of this table, even if they were rolled back since."""
         return table in self._touched
 
-    # --- what is shown ----------------------------------------------------------------------------------------
+    # --- visibility ---------------------------------------------------------------------------------------------
 
     def follow(self, stored: Catalog) -> None:
-        """A statement begins, and the store's catalog is this one: what was left of a table that is another one by now
-        has to go."""
+        """Start a statement under this committed catalog, dropping empty overlay tables that DDL has outdated."""
         if self.shards is not None:
             self.shards.end_statement()
         if stored is not self.stored:
@@ -127,7 +127,7 @@ class Overlay:
         return None if oid in self._unused else self._shown.get(oid)
 
     def few_of(self, tables: frozenset[int]) -> Sequence[Changed] | None:
-        """What was changed in these tables; None: more than a few rows, or they lie in temporary tables already."""
+        """Return the buffered changes to these tables, or None if there are more than a few or some are flushed."""
         if not self._count:
             return ()
         found = []
@@ -142,7 +142,7 @@ class Overlay:
         return found
 
     def see(self, text: str) -> None:
-        """A statement is about to be executed; it sees what was changed until now."""
+        """Flush the buffered rows of the tables that a statement names, so that it sees the transaction's changes."""
         if not (self._unseen or self._unused):
             return
         for oid in tables_of(text):
@@ -154,7 +154,7 @@ class Overlay:
                     self._drop(oid)
 
     def show(self, table: Table, base: Table | None) -> None:
-        """Have the transaction see this table as it has defined it; for `base` see `Shown`."""
+        """Make the table's overlay view match the transaction's definition. `base` is the committed one."""
         if table.oid in self._unseen:
             self._lay(table.oid)
         self._show(table, base)
@@ -185,7 +185,7 @@ class Overlay:
         self._shown[oid] = shown
 
     def index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
-        """Many changed rows are about to be looked for by the columns of this index, or constraint."""
+        """Index a table's uncommitted rows on the columns of an index or constraint, ahead of many lookups."""
         if table.oid in self._unseen:
             self._lay(table.oid)
         if table.oid in self._shown and table.oid not in self._unused:
@@ -202,10 +202,11 @@ class Overlay:
     def write(
         self, table: Table, base: Table | None, rows: Sequence[ChangedRow], touched: frozenset[int] | None = None
     ) -> None:
-        """Have the transaction see these rows from now on; for the tables see `show`. None of the rows comes twice.
+        """Record changed rows as a new overlay version. No row may appear twice.
 
         Args:
-            touched: The columns that may be others than before; None: any.
+            base: The committed definition; None if the table has none.
+            touched: The columns that may have changed; None for any.
         """
         oid = table.oid
         self._tables.reserve()
@@ -224,7 +225,7 @@ class Overlay:
             self._lay(oid)
 
     def lay_many(self) -> None:
-        """Do what `lays_late` has put off."""
+        """Flush the large buffers that `lays_late` has held back."""
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
@@ -235,7 +236,7 @@ class Overlay:
         self._tables.spill([table.oid for table in used if not isinstance(table, ShardedTable)], spill)
 
     def _lay(self, oid: int) -> None:
-        """Lay a table's rows into the temporary one."""
+        """Flush a table's buffered rows to its temporary table."""
         unseen = self._unseen[oid]
         is_first = len(unseen.writes) == 1 and (oid not in self._shown or oid in self._unused)
         self._show(unseen.table, unseen.base)
@@ -248,14 +249,14 @@ class Overlay:
         del self._unseen[oid]
 
     def empty(self, table: Table, base: Table | None) -> None:
-        """TRUNCATE: all rows are gone, whatever they are."""
+        """Hide all of a table's current rows from the transaction, for TRUNCATE."""
         self.show(table, base)
         self._versions += 1
         self._writes.run(f"UPDATE x{table.oid} SET _over = ? WHERE _over IS NULL", (self._versions,))
         self._view(Shown(table, base, self._shown[table.oid].emptied or self._versions))
 
     def undo(self, version: int) -> None:
-        """Be as it was at this version; definitions are shown anew by whoever knows the old ones."""
+        """Roll back the writes after this version. The caller restores older table definitions with `show`."""
         if version == self._versions and not any(unseen.is_shown_in_part for unseen in self._unseen.values()):
             return
         for oid, unseen in list(self._unseen.items()):
@@ -269,15 +270,15 @@ class Overlay:
                     self._view(Shown(shown.table, shown.base))
 
     def let_go(self, oid: int) -> bool:
-        """Have a table seen as it is stored, if nothing of it has changed; returns whether that is so."""
+        """Drop a table's overlay if it holds no changes, and return whether it was dropped."""
         if oid in self._unseen or self._shown[oid].emptied or self._sqlite.execute(f"SELECT 1 FROM x{oid}").fetchone():
             return False
         self._drop(oid)
         return True
 
     def changes(self, catalog: Catalog) -> list[ChangedRows]:
-        """All that was changed, for the store."""
-        if not self._shown and len(self._unseen) == 1:  # as after most statements that come alone
+        """Return the net changes of each table, for the commit."""
+        if not self._shown and len(self._unseen) == 1:  # the usual case for an autocommit statement
             ((oid, only),) = self._unseen.items()
             one = for_the_store(only.table, catalog.entry_of(oid), only.rows(), self._live, self._touched.get(oid))
             return [] if one is None else [one]
@@ -297,7 +298,7 @@ class Overlay:
         return [each for each in found if each is not None]
 
     def rows_of(self, table: Table) -> Iterable[ChangedRow]:
-        """The changed rows of one of the `tables`, as they are now."""
+        """Return the latest version of each row that the transaction has changed in this table."""
         if table.oid in self._unseen:
             if table.oid not in self._shown or table.oid in self._unused:
                 return self._unseen[table.oid].rows()
@@ -305,11 +306,11 @@ class Overlay:
         return current_rows(self._sqlite, table)
 
     def clear(self, kept: Mapping[int, Table], version: int) -> None:
-        """The transaction has ended.
+        """Reset the overlay at the end of a transaction.
 
         Args:
-            kept: The tables that stay, as they are defined now: they are the session's own.
-            version: What came behind it was rolled back.
+            kept: The current definitions of the session's temporary tables, whose rows stay.
+            version: Writes after this version are rolled back.
         """
         if kept:
             if version < self._versions:
@@ -343,34 +344,34 @@ class Overlay:
     def _is_unusual(self, oid: int) -> bool:
         return oid in self._altered or self._tables.is_spilled(oid)
 
-    # --- to another process, and from there -------------------------------------------------------------------
+    # --- transfer between processes -----------------------------------------------------------------------------
 
     @property
     def has_only_rows(self) -> bool:
-        """Whether no table was made, altered or emptied, and none is on disk."""
+        """Whether the transaction has created, altered or truncated no table, and spilled none to disk."""
         if any(map(self._tables.is_spilled, self._shown)):
             return False
         return not self._altered and all(each.table == each.base and not each.emptied for each in self._shown.values())
 
     @property
     def extent(self) -> Extent:
-        """For `reach`."""
+        """The overlay's counters and written columns, to pass to `reach` in another process."""
         touched = tuple((oid, None if columns is None else tuple(columns)) for oid, columns in self._touched.items())
         return Extent(self._versions, self._new, self._count, touched)
 
     def reach(self, extent: Extent) -> None:
-        """Count on from where the other overlay of this transaction is."""
+        """Adopt the counters of this transaction's overlay in the other process."""
         self._versions, self._new, self._count = extent.version, extent.new, extent.count
         self._touched = {oid: None if columns is None else frozenset(columns) for oid, columns in extent.touched}
 
     def note_written(self, table: int) -> None:
-        """For `has_written`: a statement is at it in the other process."""
+        """Mark a table as written, because a statement is changing it in the other process."""
         self._touched.setdefault(table, frozenset())
 
     def rows_behind(self, version: int) -> Iterable[MovedRow]:
-        """All that later versions have made, also what was laid over; those of a table in their order.
+        """Return all row versions written after `version`, including superseded ones, in write order per table.
 
-        Rows on disk are read as they are asked for.
+        Rows on disk are read lazily.
         """
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part]:
             self._lay(oid)
@@ -383,17 +384,17 @@ class Overlay:
         return every if any(self._tables.is_spilled(table.oid) for table in tables) else list(every)
 
     def write_as(self, version: int, table: Table, rows: Sequence[ChangedRow]) -> None:
-        """`write` what this version has made in the other process; `reach` has to follow the last one."""
+        """Replay a write from the other process under its original version. Call `reach` after the last one."""
         self._versions = version - 1
         self.write(table, table, rows)
 
 
 @lru_cache(TEXTS_KEPT)
 def tables_of(text: str) -> frozenset[int]:
-    """The stored tables that a statement speaks of."""
+    """Return the oids of the tables that a SQLite statement names."""
     return frozenset(tables_named(text))
 
 
 def tables_named(text: str) -> list[int]:
-    """The same, each as often as it does."""
+    """Return the oids of the tables that a SQLite statement names, once per occurrence."""
     return list(map(int, _TABLES.findall(text)))

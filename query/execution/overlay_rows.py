@@ -48,7 +48,7 @@ def current_rows(connection: apsw.Connection, table: Table, *, with_new: bool = 
 
 
 def rows_after(connection: apsw.Connection, table: Table, version: int) -> Iterator[MovedRow]:
-    """Yield all rows that later versions have made, including those that were replaced since."""
+    """Yield all row versions written after `version`, including superseded ones."""
     for row in _select(connection, table, "_made, _id, _stamp, _gone", f"_made > {version}"):
         made, number, stamp = row[1:4]
         assert isinstance(made, int) and isinstance(number, int) and isinstance(stamp, int), "the table is STRICT"
@@ -56,7 +56,7 @@ def rows_after(connection: apsw.Connection, table: Table, version: int) -> Itera
 
 
 class InsertedRows:
-    """The rows that a transaction has inserted into a table; see `pieces.StreamedRows`."""
+    """Streams the rows that a transaction has inserted into a table; implements `StreamedRows`."""
 
     def __init__(self, connection: apsw.Connection, table: Table) -> None:
         self._sqlite = connection

@@ -61,7 +61,7 @@ class SpilledTables:
         run(f"DROP TABLE main.{name}")
 
     def delete_after(self, oid: int, version: int) -> None:
-        """Delete the rows that later versions have made, in batches."""
+        """Delete the rows written after `version`, in batches."""
         last = f"SELECT _n FROM x{oid} WHERE _made > ? ORDER BY _n DESC LIMIT {DELETED_ROWS}"
         while True:
             self._writes.run(f"DELETE FROM x{oid} WHERE _n IN ({last})", (version,))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class OverlayTables:
-    """The tables of one connection, in memory or on disk."""
+    """Manages the SQLite tables, in memory or on disk, that hold one connection's uncommitted rows."""
 
     def __init__(self, connection: apsw.Connection, writes: WholeWrites) -> None:
         self._sqlite, self._writes = connection, writes
@@ -49,9 +49,9 @@ class OverlayTables:
         run(f"CREATE INDEX IF NOT EXISTS {self._schema(table.oid)}.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def fit(self, table: Table) -> None:
-        """Have the temporary table hold rows of this definition beside those of earlier ones, which may come back.
+        """Adapt the temporary table to a new definition, while keeping the older rows that a rollback may restore.
 
-        It keeps columns that were rolled back. One with values of two types is ANY: else SQLite makes 7 of '007'.
+        Rolled-back columns stay. A column with values of two types becomes ANY, or SQLite would turn '007' into 7.
         """
         name, run = f"x{table.oid}", self._sqlite.execute
         types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA table_info({name})") if str(row[1])[0] == "c"}
@@ -103,7 +103,7 @@ class OverlayTables:
         return min(self._sqlite.execute(f"SELECT min(_id) FROM x{oid}").get or 0, 0)
 
     def undo(self, oid: int, version: int) -> None:
-        """Take back what later versions have done."""
+        """Roll back the table's writes after `version`."""
         if self._spilled is not None and self._spilled.has(oid):
             self._spilled.delete_after(oid, version)
         else:
@@ -114,7 +114,7 @@ class OverlayTables:
         return self._spilled is not None and self._spilled.has(oid)
 
     def spill(self, tables: Iterable[int], spill: Spill) -> None:
-        """See `SpilledTables.move_if_large`."""
+        """Move these tables to disk if the overlay takes too much memory."""
         if self._spilled is None:
             from query.execution.overlay_spill import SpilledTables
 
@@ -122,5 +122,5 @@ class OverlayTables:
         self._spilled.move_if_large(tables)
 
     def release(self, kept: Iterable[int]) -> Sequence[int]:
-        """See `SpilledTables.release`."""
+        """Delete the spill file unless it holds a `kept` table, and return the oids of the deleted tables."""
         return () if self._spilled is None else self._spilled.release(kept)

@@ -9,11 +9,11 @@ from query.store.columns import stored_type
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """A table as the view shows it."""
+    """The state from which a table's overlay view is built: its definitions, and whether it was truncated."""
 
     table: Table
-    base: Table | None  # what lies below; None: the transaction has made the table
-    emptied: int = 0  # the version that emptied what lies below; 0: none has
+    base: Table | None  # the committed definition; None if the transaction created the table
+    emptied: int = 0  # the overlay version that truncated the committed rows, or 0
 
 
 def create_view(shown: Shown) -> str:
@@ -30,7 +30,7 @@ def types_of(table: Table) -> dict[str, str]:
 
 
 def _base_rows(table: Table, base: Table) -> str:
-    """The rows below that were not changed; what the transaction has added to them is NULL there."""
+    """Return SQL for the committed rows that the transaction has not changed. Columns that it added are NULL."""
     known = {column.number: stored_type(column) for column in base.columns}
     columns = ["_id", "_stamp"]
     for column in table.columns:

@@ -1,8 +1,7 @@
-"""Rows that a transaction has changed, as a part of the statement that has to see them.
+"""Inline a transaction's few uncommitted rows into a query, as a CTE that shadows the stored table.
 
-A few rows are told in the statement's own text: it defines the table itself that it reads, by the stored one's name. To
-lay them into a temporary table (`execution.overlay`) would take five times as long as all the rest of a short query,
-and only the session's own connection would have it.
+Flushing them to a temporary table (`query.execution.overlay`) would take five times as long as the rest of a short
+query, and only the session's own connection would see them.
 """
 
 from __future__ import annotations
@@ -16,20 +15,20 @@ from query.store.columns import stored_type
 from query.types import Value
 
 FEW_ROWS = 4
-"""Of one table; each number of them is another statement for SQLite."""
+"""The most rows to inline per table. Each row count needs its own SQLite statement."""
 
 TEXTS_KEPT = 1000
 
 Changed = tuple[Table, Sequence[ChangedRow]]
-"""A table, and what the transaction has made of some of its rows, each once."""
+"""A table, and the latest version of each row that the transaction has changed in it."""
 
 
 def with_own(text: str, inputs: int, changes: Sequence[Changed]) -> tuple[str, list[Value]] | None:
-    """A query that sees these rows, and what follows its own parameters; None: its text is none that can be told them.
+    """Rewrite a query to see these uncommitted rows. Return its SQL and extra parameters, or None if unsupported.
 
     Args:
-        text: It reads stored tables by their names.
-        inputs: How many parameters it has.
+        text: SQLite SQL that reads stored tables by name.
+        inputs: Its number of parameters.
     """
     is_defining = text.startswith("WITH ")
     if not text.startswith("SELECT ") and (not is_defining or text.startswith("WITH RECURSIVE ")):
@@ -48,20 +47,20 @@ def with_own(text: str, inputs: int, changes: Sequence[Changed]) -> tuple[str, l
 
 @lru_cache(TEXTS_KEPT)
 def _defined(oid: int, columns: tuple[tuple[int, str], ...], first: int, changed: int, there: int) -> str:
-    """The table as the transaction sees it.
+    """Return a CTE that merges a stored table with changed rows given as parameters.
 
     Args:
-        columns: Their numbers and types.
-        first: The number of the first parameter: those of all changed rows come first, then each row that is there.
-        changed: So many rows have changed.
-        there: So many of them are not gone.
+        columns: The column numbers and types.
+        first: The first parameter's number. The ids of all changed rows come first, then each undeleted row.
+        changed: The number of changed rows.
+        there: The number of those that are not deleted.
     """
     names = ", ".join(["_id", "_stamp", *(f"c{number}" for number, _ in columns)])
     numbers = ", ".join(f"?{first + place}" for place in range(changed))
-    parts = [f"SELECT {names} FROM store.t{oid} WHERE _id NOT IN ({numbers})"]  # numbers and names of this program
+    parts = [f"SELECT {names} FROM store.t{oid} WHERE _id NOT IN ({numbers})"]  # contains no client text
     at = first + changed
     for _ in range(there):
-        # Columns that have a type are compared by it: SQLite looks up nothing in an index without.
+        # Cast to the column's type: without a matching affinity SQLite uses no index.
         types = ["INTEGER", "INTEGER", *(type_ for _, type_ in columns)]
         values = [
             f"?{place}" if type_ == "ANY" else f"CAST(?{place} AS {type_})" for place, type_ in enumerate(types, at)

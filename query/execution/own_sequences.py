@@ -1,6 +1,6 @@
-"""Sequences that a transaction has made, or restarted: nobody else can take of them as they are now.
+"""Sequences that a transaction has created or restarted, and that other sessions cannot use in that state yet.
 
-Their values are given out here, and the entry of the transaction says where they stand.
+Their values are allocated locally, and the commit entry records their final positions.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from query.store.entries import SequenceAt, SetSequence
 
 
 class OwnSequences:
-    """Those of one transaction."""
+    """The positions of sequences that are private to one transaction or session."""
 
     def __init__(self) -> None:
-        self._last: dict[int, tuple[int, bool]] = {}  # the last value, and whether it was given out
+        self._last: dict[int, tuple[int, bool]] = {}  # `last_value` and `is_called`
         self._given_back: dict[int, deque[int]] = {}
 
     def state_of(self, sequence: Sequence) -> tuple[int, bool]:
@@ -25,10 +25,10 @@ class OwnSequences:
         return self._last.get(sequence.oid, (sequence.start, False))
 
     def take(self, sequence: Sequence) -> Taken:
-        """The next one.
+        """Allocate the sequence's next value.
 
         Raises:
-            SqlError: 2200H, there are no more.
+            SqlError: 2200H if the sequence is exhausted.
         """
         back = self._given_back.setdefault(sequence.oid, deque())
         if back:
@@ -47,10 +47,10 @@ class OwnSequences:
         return sequence.oid, first, back
 
     def set(self, wanted: SetSequence) -> None:
-        """`setval`, and RESTART."""
+        """Set a sequence's position, for `setval` or RESTART."""
         self._given_back.pop(wanted.sequence, None)
         self._last[wanted.sequence] = wanted.value, wanted.is_called
 
     def stand(self) -> tuple[SequenceAt, ...]:
-        """For the entry."""
+        """Return the position of each sequence, for the commit entry."""
         return tuple(SequenceAt(oid, value, is_called) for oid, (value, is_called) in self._last.items())

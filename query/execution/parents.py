@@ -1,7 +1,7 @@
-"""The rows that a transaction's deferred references go to, looked up by value when it commits.
+"""Look up the rows that a transaction's deferred foreign keys reference, by key value, at commit time.
 
-Which row had a key when the reference was written says nothing: others may insert it, or delete it and insert it anew.
-Until the commit only the foreign keys are noted (`Timing.referring`); the values are those of the changed rows.
+An earlier lookup would prove nothing, because other transactions may insert the key, or delete and reinsert it. Until
+the commit only the foreign keys are recorded (`Timing.referring`); the values come from the changed rows.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Parents:
-    """Those of one transaction, which changes nothing any more."""
+    """Finds the rows that deferred foreign keys reference, for a transaction that has finished writing."""
 
     def __init__(self, transaction: Transaction) -> None:
         self._transaction, self._tools = transaction, transaction.tools
@@ -36,22 +36,22 @@ class Parents:
         ]
 
     def last_entries(self) -> object:
-        """Something else whenever a change of their tables was applied here."""
+        """Return a token that changes whenever this node applies a write to one of the referenced tables."""
         text = "SELECT entry FROM changed WHERE oid = ?"
         return [self._tools.short_reads.numbers(text, (key.target,)) for _, key in self._keys]
 
     def refuse_redefined(self) -> None:
-        """Raise 40001 if somebody has altered one of the tables: what `find` has missed may be there all the same."""
+        """Raise 40001 if concurrent DDL has altered one of the tables, because a row that `find` missed may exist."""
         stored, newest = self._transaction.stored, self._tools.short_reads.newest_catalog()
         tables = (oid for table, key in self._keys for oid in (table.oid, key.target))
         if any(newest.entry_of(oid) != stored.entry_of(oid) for oid in tables):
             raise _changed_meanwhile()
 
     def find(self) -> dict[int, set[int]]:
-        """The numbers of those that others have too, by their table.
+        """Return the ids of the committed rows that are referenced, by table.
 
         Raises:
-            SqlError: 23503, one is not there; 40001, it is only in the snapshot, or its table is gone.
+            SqlError: 23503 if one is missing; 40001 if it exists only in the snapshot, or its table was dropped.
         """
         found: dict[int, set[int]] = {}
         try:
@@ -67,13 +67,13 @@ class Parents:
     def _of(self, table: Table, key: ForeignKey) -> Iterator[int]:
         target, connection = self._transaction.catalog.table(key.target), self._tools.connection
         match = matching_on(connection, target, key.target_columns)
-        text = f"SELECT _id, _stamp FROM t{target.oid} WHERE {match} LIMIT 1"  # numbers
+        text = f"SELECT _id, _stamp FROM t{target.oid} WHERE {match} LIMIT 1"  # contains no client text
         wanted = dict.fromkeys(self._new_values(table, key))
         prefetch(connection, target, key.target_columns, wanted)
         for values in wanted:
             row, stamp = connection.execute(text, values).get or (None, 0)
             if row is None:
-                # Not left to the store: by then it might have come, and be locked by somebody who sees no child.
+                # Not left to certification: by then the row might exist, locked by a transaction that sees no child.
                 raise not_present(table, key, target, values)
             if row > 0:
                 is_lost = self._transaction.has_snapshot and self._has_lost_key(target, key, row, stamp, values)
@@ -89,7 +89,7 @@ class Parents:
         return newest.row_with(target.oid, matching(named(target, key.target_columns)), values) != row
 
     def _new_values(self, table: Table, key: ForeignKey) -> Iterator[Row]:
-        """By which changed rows refer to something, and did not before."""
+        """Yield the foreign key values that the transaction has inserted or changed."""
         places, rows_of = places_of(table), self._tools.overlay.rows_of
         noted = self._transaction.timing.put_off.get((key.oid, False), ()) if key.oid in table.not_valid else None
         updated = ((row.number,) for row in rows_of(table) if row.number > 0 and row.values)
@@ -104,10 +104,10 @@ class Parents:
                 yield values
 
     def _is_stored(self, table: Table, row: int, columns: tuple[int, ...], values: Row) -> bool:
-        """Whether the row has these values below the transaction's changes."""
+        """Return whether the row has these values without the transaction's changes."""
         connection, match = self._tools.connection, matching(named(table, columns))
-        text = f"SELECT {match} FROM {connection.committed(table.oid)} WHERE _id = ?{len(values) + 1}"  # numbers
-        with suppress(apsw.SQLError):  # the column is the transaction's own
+        text = f"SELECT {match} FROM {connection.committed(table.oid)} WHERE _id = ?{len(values) + 1}"
+        with suppress(apsw.SQLError):  # the transaction has added the column
             return bool(connection.sqlite.execute(text, (*values, row)).get)
         return False
 

@@ -1,4 +1,4 @@
-"""A transaction's rows as the ledger takes them: in its entry, or in pieces before it if they are too many."""
+"""Encode a transaction's rows for Raft: in the commit entry, or in chunks staged before it if they are too many."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from query.store.entries import ROW_BYTES_MAX, TableChanges
 from query.types import Value
 
 PIECE_BYTES = 512 * 1024
-"""Half of what an entry may have. A larger row is a piece by itself."""
+"""The size of a staged chunk: half the limit of a Raft entry. A larger row is a chunk by itself."""
 
 PART_BYTES = 64
-"""What one table's part of a piece counts for without its rows and columns: so they are no more than a list holds."""
+"""The overhead counted for each table part in a chunk. It keeps the number of parts within the codec's list limit."""
 
 FEW_ROWS = 100
-"""Are mostly small enough without a look."""
+"""Up to this many rows usually fit in one entry, so they are encoded without sampling their size."""
 
 SAMPLE_ROWS = 500
 
@@ -35,12 +35,12 @@ class StreamedRows(Protocol):
     def __len__(self) -> int: ...
 
     def packed_lists(self) -> Iterator[bytes]:
-        """Yield the same as the function `packed_lists`, from the first row each time."""
+        """Yield the rows as msgpack lists of about one chunk each. Every call starts at the first row."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChangedRows:
-    """What becomes of a table, as `store.entries.TableChanges` has it, with its rows still apart."""
+    """One table's inserts, updates and deletes, before they are encoded as `query.store.entries.TableChanges`."""
 
     table: int
     definition: int
@@ -52,7 +52,7 @@ class ChangedRows:
 
 
 def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ...]]:
-    """All of it, each piece small enough for an entry, or of one row. Raises as `check_row`."""
+    """Yield the changes in chunks that each fit in a Raft entry or hold one row. Raises 54000 for an oversized row."""
     changes = tuple(changes)
     if (whole := in_one(changes, PIECE_BYTES)) is not None:
         yield whole
@@ -71,13 +71,13 @@ def in_pieces(changes: Iterable[ChangedRows]) -> Iterator[tuple[TableChanges, ..
 
 
 def check_row(size: int) -> None:
-    """Raises SqlError (54000) if no row may have so many bytes."""
+    """Raise 54000 if `size` exceeds the row size limit."""
     if size > ROW_BYTES_MAX:
         raise SqlError("54000", f"row is too big: size {size}, maximum size {ROW_BYTES_MAX}", hint=Limit.ROW.hint)
 
 
 def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges, ...] | None:
-    """All of it in one piece; None: it is too large, or there are more rows than are written in a moment."""
+    """Encode all changes as one chunk. Return None if they exceed `bytes_max`, or are too many to encode quickly."""
     found, left, size = [], FEW_ROWS, 0
     pack = msgpack.Packer(buf_size=SMALL_BYTES).pack
     for each in changes:
@@ -95,7 +95,7 @@ def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges
 
 
 def _parts(changes: ChangedRows) -> Iterator[tuple[TableChanges, int]]:
-    """One table's rows, cut; those that go come first, for others may want their keys."""
+    """Split one table's changes into parts, with their sizes. Deletes come first, because their keys may be reused."""
     emptied = changes.emptied
     empty = TableChanges(changes.table, changes.definition, changes.columns)
     kinds = ("deleted", changes.deleted), ("updated", changes.updated), ("inserted", changes.inserted)
@@ -120,7 +120,7 @@ def _with(empty: TableChanges, rows: Mapping[str, bytes], *, emptied: bool) -> T
 
 
 def packed_lists(rows: Sequence[Row]) -> Iterator[bytes]:
-    """Lists of rows, none much larger than a piece. How many rows that is, those before tell."""
+    """Yield the rows as msgpack lists of about one chunk each, estimating the row count from the previous list."""
     sample = rows[:SAMPLE_ROWS]
     place, count = 0, _fitting(sample, msgpack.packb(sample))
     while place < len(rows):
@@ -134,5 +134,5 @@ def packed_lists(rows: Sequence[Row]) -> Iterator[bytes]:
 
 
 def _fitting(part: Sequence[Row], packed: bytes) -> int:
-    """How many rows like these make a piece."""
+    """Estimate how many rows like these fill a chunk."""
     return max(1, len(part) * PIECE_BYTES // (len(packed) + 1) - 1)

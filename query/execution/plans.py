@@ -1,8 +1,7 @@
-"""Statements that are understood once and executed many times.
+"""Statement plans, prepared statements and the plan cache.
 
-A plan is found again by the statement's exact text, and by all that its meaning depends on: the types of parameters,
-the catalog, the search path, the role, what is set. `ORDER BY 1` and `LIMIT 10` are other statements than their
-neighbours.
+The cache key is the exact text and everything that its meaning depends on: parameter types, catalog, search path, role
+and settings. Literals are not normalized, because those in `ORDER BY 1` or `LIMIT 10` are part of the plan.
 """
 
 from __future__ import annotations
@@ -55,29 +54,29 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LOCKING = "pg_lock_row"
-"""What the function that locks rows is called in SQLite."""
+"""The SQLite name of the function that locks a row."""
 
 PLANS_MAX = 1000
 NAME_BYTES = 64
-"""Of a name, with the byte that ends it."""
+"""The maximum size of an identifier including its terminator, as PostgreSQL's NAMEDATALEN."""
 SHORT_TEXT = 4_000
-"""Letters of a statement that is understood on the loop, in some milliseconds; a longer one goes into a thread."""
+"""The longest statement, in characters, that is planned on the event loop (a few ms). Longer ones use a thread."""
 
 UNDERSTOOD_S = 0.1
-"""So does a short one that has taken this long, as one of views that each read another one twice."""
+"""Planning that takes this long moves to a thread, even for a short text such as a query on deeply nested views."""
 
 PLAN_TEXT_MAX = 20_000
-"""Letters of a statement that is remembered: a long one brings its values with it, and never comes again."""
+"""The longest statement, in characters, whose plan is cached. Longer ones have inline values and do not recur."""
 
 LONG_PLANS = 2
-"""That the worker remembers: it is asked to understand a statement, and then to execute it."""
+"""Plans of long statements that the worker caches, because it gets one request to prepare and another to execute."""
 
 READ_ALIKE = frozenset(((INT2, INT4), (INT2, INT8), (INT4, INT8), (VARCHAR, TEXT), (TEXT, VARCHAR)))
-"""What was read as the first type would have been the same as the second."""
+"""Pairs of types for which a parameter decoded as the first has the same value as the second."""
 
 
 class OldPlan(SqlError):
-    """The catalog has changed between a statement's plan and its rows; nothing of the statement is left."""
+    """The catalog changed between planning and execution. The statement has had no effect and can be replanned."""
 
     def __init__(self) -> None:
         super().__init__("40001", "could not serialize access due to concurrent update")
@@ -85,25 +84,25 @@ class OldPlan(SqlError):
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What is to be done for a statement."""
+    """A parsed statement with its SQLite translation, result columns and required privileges."""
 
-    statement: Statement | None  # None: it was empty
+    statement: Statement | None  # None for an empty statement
     parameters: tuple[int, ...] = ()
     columns: tuple[ResultColumn, ...] | None = None
     read: Written | None = None
     change: WrittenChange | None = None
     privileges: frozenset[Need] = frozenset()
-    steps: tuple[Part, ...] = ()  # the queries of WITH that come before the statement, because one changes rows
-    failure: SqlError | None = None  # it fails whenever it is executed, if there are rows or not
-    notices: tuple[Notice, ...] = ()  # for whoever prepares it
-    groups: frozenset[int] = frozenset()  # that have the rows of its tables
-    retracing: Retracing | None = None  # of a query that can fail
+    steps: tuple[Part, ...] = ()  # the WITH queries to run first, if one of them modifies data
+    failure: SqlError | None = None  # raised on every execution, even without rows
+    notices: tuple[Notice, ...] = ()  # sent to the client that prepares the statement
+    groups: frozenset[int] = frozenset()  # the Raft groups that store its tables
+    retracing: Retracing | None = None  # error-order emulation, for a query that can fail
     shards: ShardPlan | None = None  # if it names a sharded table
     calls_routines: bool = False  # user-defined functions
     deferred: tuple[Plan, tuple[int, ...]] | None = None  # see `execution.deferred_calls`
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
-        """Of a query without steps, as they are found; the catalog is the one that it was made for."""
+        """Stream the rows of a query that has no data-modifying WITH. `catalog` must be the one it was planned for."""
         assert self.read is not None, "it is a query"
         if self.shards is not None and (pushed := self.shards.rows(connection, inputs)) is not None:
             return pushed
@@ -111,20 +110,20 @@ class Plan:
 
     @property
     def parts(self) -> list[Part]:
-        """The steps, and the statement itself behind them."""
+        """The WITH queries that run separately, followed by the main statement."""
         last = self.read or self.change
         assert last is not None, "it reads or it changes"
         return [*self.steps, Part(0, last)]
 
     @property
     def relations_read(self) -> list[int]:
-        """Those whose rows it goes by. ON CONFLICT DO NOTHING does so without the privilege to read."""
+        """The relations that the statement reads, including ON CONFLICT targets, which may need no SELECT privilege."""
         changes = (part.does for part in self.parts if isinstance(part.does, WrittenChange))
         met = [change.table for change in changes if change.conflict is not None]
         return met + [relation for relation, privilege, _ in self.privileges if privilege[0] == "r"]
 
     def tag(self, count: int) -> str:
-        """What a client is told of a statement that has concerned so many rows."""
+        """Return the command tag for this row count, such as `INSERT 0 3`."""
         verb = self.change.kind.upper() if self.change is not None else "SELECT"
         return f"INSERT 0 {count}" if verb == "INSERT" else f"{verb} {count}"
 
@@ -135,19 +134,19 @@ class Plan:
 
     @property
     def only_reads(self) -> bool:
-        """Whether it neither changes nor locks rows."""
+        """Whether the statement neither changes nor locks rows."""
         return self.read is not None and not self.steps and LOCKING not in self.read.functions
 
     @property
     def is_simple_read(self) -> bool:
-        """A query that asks for no moment, and nobody's values."""
+        """Whether this is a read-only query that needs no statement context, sequence values or system tables."""
         read = self.read
         return self.only_reads and read is not None and read.functions.keys() <= LIGHT and not read.system
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a statement is understood: all but the catalog."""
+    """The session state, apart from the catalog, that a plan depends on: database, role, search path and settings."""
 
     database: int
     role: Role
@@ -155,56 +154,56 @@ class Place:
     settings: Settings
 
     def context(self, catalog: Catalog) -> Context:
-        """For a query that has no parameters."""
+        """Return a binder context for a query without parameters."""
         return Context(catalog, self.database, self.role, self.search_path, self.settings, may_fail=True)
 
 
 class PreparedStatement:
-    """See `prepared.Prepared`."""
+    """A client's prepared statement and its current plan; implements `query.prepared.Prepared`."""
 
     def __init__(self, text: str, types: tuple[int, ...], plan: Plan, catalog: Catalog, place: Place) -> None:
         self.text = self.source = text
         self.is_from_sql = self.is_binary = False
-        self.types = types  # as the client has told them
+        self.types = types  # as declared by the client
         self.parameter_types = plan.parameters
         self.columns = plan.columns
         self.plan = plan
         self.failure = plan.failure
-        self.catalog, self.place = catalog, place  # that the plan is for
-        self.short: ShortRead | None = None  # the same, if it was executed, and is over at once
-        self.small: SmallChange | None = None  # likewise, for the plan of `small_for`
+        self.catalog, self.place = catalog, place  # what the plan was made for
+        self.short: ShortRead | None = None  # the fast-path form, once the query has run and qualifies
+        self.small: SmallChange | None = None  # the fast-path form of a write, for the plan in `small_for`
         self.small_for: Plan | None = None
-        self.is_away = False  # the worker has understood it; here it is known what clients are told
-        self.reads_away = False  # and it changes nothing
+        self.is_away = False  # the worker planned it; only its parameter and result types are known here
+        self.reads_away = False  # the worker found it read-only
         self.relations_away: tuple[int, ...] = ()
         self.stays = False  # the worker cannot execute it
-        self.is_fixed = False  # its maker plans it again if the catalog changes
-        self.is_unsure = False  # of its types: see `session.told_types`
+        self.is_fixed = False  # on a catalog change, its creator replans it instead of the session
+        self.is_unsure = False  # its types may be stale; see `query.session.told_types`
 
     @property
     def relations(self) -> tuple[int, ...]:
-        """The numbers of those that it speaks of."""
+        """The oids of the relations that the statement uses."""
         return self.relations_away if self.is_away else tuple({oid for oid, _, _ in self.plan.privileges})
 
     def become(self, plan: Plan, catalog: Catalog, place: Place) -> None:
-        """It is understood here from now on."""
+        """Replace the worker's plan with one that was made in this process."""
         self.plan, self.catalog, self.place, self.is_away = plan, catalog, place, False
 
     @property
     def has_rows(self) -> bool:
-        """Whether it reads, or changes, some."""
+        """Whether the statement is a query or DML, as opposed to a utility command."""
         return self.plan.read is not None or self.plan.change is not None
 
     def come_from(self, source: str) -> None:
-        """PREPARE has made it, in this statement."""
+        """Record the text of the SQL PREPARE command that created this statement."""
         self.source, self.is_from_sql = source, True
 
 
 class Planner:
-    """The plans of one process.
+    """Plans statements, with an LRU cache shared by the sessions of one process.
 
     Args:
-        long_plans: How many of longer texts are remembered.
+        long_plans: The number of plans to cache for texts longer than `PLAN_TEXT_MAX`.
     """
 
     def __init__(self, long_plans: int = 0) -> None:
@@ -213,14 +212,14 @@ class Planner:
         self._long_max = long_plans
 
     async def plan(self, text: str, types: Sequence[int], catalog: Catalog, place: Place, runner: Runner) -> Plan:
-        """The plan of one statement.
+        """Return a statement's plan, from the cache if possible.
 
         Args:
-            types: Of its parameters, as far as the client has told them.
-            runner: Of the session.
+            types: The parameter types that the client has declared.
+            runner: The session's runner.
 
         Raises:
-            SqlError: It means nothing here.
+            SqlError: The statement cannot be parsed or bound.
         """
         plans, count_max = (self._plans, PLANS_MAX) if len(text) <= PLAN_TEXT_MAX else (self._long, self._long_max)
         known = catalog.changes == 0 and count_max > 0
@@ -236,7 +235,10 @@ class Planner:
         return made
 
     async def anew(self, prepared: PreparedStatement, catalog: Catalog, place: Place, runner: Runner) -> Plan:
-        """Its plan for another catalog, or place. Parameters keep their types: the values are read by those."""
+        """Replan a prepared statement after the catalog or the session's settings have changed.
+
+        Parameters keep their types, because the client's values are decoded by them.
+        """
         try:
             plan = await self.plan(prepared.text, prepared.types, catalog, place, runner)
             if prepared.is_unsure:
@@ -252,7 +254,7 @@ class Planner:
 
 
 def refuse_other_types(plan: Plan, read_as: Sequence[int], columns: Sequence[ResultColumn] | None) -> None:
-    """Raise 40001 unless what a client was told of a statement is as good as what this plan would have told it."""
+    """Raise 40001 unless the parameter and result types described to the client are compatible with this plan."""
     others = {(old, new) for old, new in zip(read_as, plan.parameters, strict=True) if old != new}
     if others - READ_ALIKE or not are_alike(plan.columns, columns):
         raise other_types()
@@ -260,7 +262,7 @@ def refuse_other_types(plan: Plan, read_as: Sequence[int], columns: Sequence[Res
 
 def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: Place) -> Plan:
     plan = make_plan(parse(text), types, catalog, place)
-    if len(text) < NAME_BYTES or isinstance(plan.statement, Speaking):  # what it speaks of is prepared as well
+    if len(text) < NAME_BYTES or isinstance(plan.statement, Speaking):  # the inner statement gives the notices
         return plan
     cut = (f'identifier "{name}" will be truncated to "{rest}"' for name, rest in cut_names(text))
     notices = tuple(Notice("NOTICE", "42622", what) for what in cut)
@@ -268,7 +270,7 @@ def _plan_of(text: str, types: Sequence[int], catalog: Catalog, place: Place) ->
 
 
 async def understand(text: str, job: Callable[[], T], runner: Runner) -> T:
-    """What is to be done with a text; others go on meanwhile if it is a long one, or turns out to take long."""
+    """Run a parsing or planning job on the event loop, or in a thread if the text is long or the job proves slow."""
     if len(text) <= SHORT_TEXT:
         with suppress(NotBrief):
             return call_briefly(job, (), UNDERSTOOD_S)
@@ -284,7 +286,7 @@ def make_plan(
     into: Table | None = None,
     variables: VariableBinder | None = None,
 ) -> Plan:
-    """The plan of a statement that was read; for `into` see `bind.changes.ChangeBinder`."""
+    """Bind a parsed statement and translate it to SQLite. For `into` see `query.bind.changes.ChangeBinder`."""
     with naming(catalog, place.database, place.search_path):
         if not isinstance(statement, Query | Insert | Update | Delete):
             return Plan(statement)
@@ -319,7 +321,7 @@ def _make_plan(
     context.refuse_undecided()
     known = tuple(context.parameters if context.variables is None else context.variables.types)
     privileges = by_columns(context.privileges, [bound, *(step.statement for step in binder.steps)], catalog)
-    groups = groups_of(catalog, {oid for oid, _, _ in context.privileges})  # no table is used without one
+    groups = groups_of(catalog, {oid for oid, _, _ in context.privileges})  # every table used needs a privilege
     steps = tuple(Part(step.number, _written(step.statement, catalog, len(known))) for step in binder.steps)
     if isinstance(bound, BoundQuery) and not steps:
         bound, context.failure = simplified(bound, context)
@@ -357,14 +359,14 @@ def _written_query(query: BoundQuery, catalog: Catalog) -> Written:
 
 
 def result_columns(outputs: Sequence[Output]) -> tuple[ResultColumn, ...]:
-    """As clients are told of them."""
+    """Convert a query's outputs to the column descriptions that clients receive."""
     return tuple(
         ResultColumn(output.name, output.type, output.typmod, output.table, output.column) for output in outputs
     )
 
 
 def are_alike(one: Sequence[ResultColumn] | None, other: Sequence[ResultColumn] | None) -> bool:
-    """Whether clients can take one for the other; the table may be another one of that name."""
+    """Return whether two results have the same column names and types, ignoring their source tables."""
 
     def shape(columns: Sequence[ResultColumn] | None) -> object:
         return None if columns is None else [(column.name, column.type, column.typmod) for column in columns]

@@ -1,4 +1,4 @@
-"""Statements under way, as an edge has them (`query.prepared.Execution`)."""
+"""Statement results, from which the protocol layer fetches rows; all implement `query.prepared.Execution`."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from query.spill.files import Spill
 from query.spill.rows import PORTION, KeptRows
 
 FIRST_ROWS = 200
-"""Found at once, when a statement begins: most have no more, and are done then."""
+"""Rows computed when a query starts. Most queries have fewer, and so finish right away."""
 
 
 class Said:
-    """A statement without rows: all that is left of it is its tag."""
+    """The result of a statement that returns only a command tag."""
 
     columns: tuple[ResultColumn, ...] | None = None
     copy: CopyIn | CopyOut | None = None
@@ -28,11 +28,11 @@ class Said:
         return ()
 
     def close(self) -> None:
-        """There is nothing to let go of."""
+        """Do nothing: the result holds no resources."""
 
 
 class Given:
-    """Rows that are there already."""
+    """A result whose rows are all in memory."""
 
     copy: CopyIn | CopyOut | None = None
 
@@ -52,7 +52,7 @@ class Given:
 
 
 class Kept:
-    """Rows that are there already, and may be many."""
+    """A materialized result, which may spill to disk."""
 
     copy: CopyIn | CopyOut | None = None
 
@@ -74,12 +74,12 @@ class Kept:
 
 
 def carried_out(tag: str, columns: tuple[ResultColumn, ...] | None, rows: Sequence[Row]) -> Execution:
-    """What a statement that is done with gives, with its rows if it has any columns."""
+    """Return the result of a finished statement: its rows if it has columns, or else only its tag."""
     return Given(columns, rows, tag) if columns is not None else Said(tag)
 
 
 class Failed:
-    """A query whose rows were wanted all at once, and that has failed: its client hears of the columns first."""
+    """The result of a failed query. `fetch` raises the error, so that the client gets the row description first."""
 
     copy: CopyIn | CopyOut | None = None
     tag = ""
@@ -92,18 +92,18 @@ class Failed:
         raise self._failure
 
     def close(self) -> None:
-        """There is nothing to let go of."""
+        """Do nothing: the result holds no resources."""
 
 
 class Reading:
-    """A query whose rows are found as they are wanted.
+    """A query result whose rows are computed as the client fetches them.
 
-    If one of them fails, `fetch` raises that when it is that row's turn; the error has the rows in front of it.
+    If computing a row fails, `fetch` raises when it reaches that row, and the error carries the preceding rows.
 
     Args:
-        runner: Of the session.
-        rows: Begins the query.
-        columns: Of its rows.
+        runner: The session's runner.
+        rows: Starts the query.
+        columns: The result columns.
     """
 
     copy: CopyIn | CopyOut | None = None
@@ -115,13 +115,13 @@ class Reading:
         self._begin = rows
         self._rows: Iterator[Row] = iter(())
         self._ready: list[Row] = []
-        self._kept: Kept | None = None  # they follow those that are ready
+        self._kept: Kept | None = None  # materialized rows, which follow those in `_ready`
         self._is_over = False
         self._failure: SqlError | None = None
         self._count = 0
 
     async def begin(self, *, is_long: bool) -> None:
-        """Find the first rows. What is wrong is told where the next row would be. For `is_long` see `Runner.run`."""
+        """Compute the first rows, saving any error for `fetch`. For `is_long` see `Runner.run`."""
         await self._find(self._first, is_long=is_long)
         self._is_over = len(self._ready) < FIRST_ROWS
 
@@ -131,14 +131,14 @@ class Reading:
         self._ready.extend(islice(self._rows, FIRST_ROWS))
 
     async def _find(self, job: Callable[[], None], *, is_long: bool, is_resumed: bool = False) -> None:
-        """Have more rows; those before one that fails are there as well."""
+        """Run a job that buffers more rows. If it fails, keep the rows so far and save the error."""
         try:
             await self._runner.run(job, is_long=is_long, is_resumed=is_resumed)
         except SqlError as error:
             self._failure, self._is_over = error, True
 
     async def _add(self, wanted: int) -> None:
-        """Have so many more rows, if there are."""
+        """Buffer up to `wanted` more rows."""
         await self._find(lambda: self._ready.extend(islice(self._rows, wanted)), is_long=True, is_resumed=True)
 
     async def fetch(self, limit: int) -> Sequence[Row]:
@@ -157,11 +157,11 @@ class Reading:
 
     @property
     def is_over(self) -> bool:
-        """All rows were found."""
+        """Whether the query has finished computing rows."""
         return self._is_over
 
     async def keep(self, spill: Spill) -> None:
-        """Another statement follows: have all rows, as they are now. What fails is told to who wants them."""
+        """Materialize the remaining rows before another statement runs, saving any error for `fetch`."""
         if self._is_over:
             return
         rows, pace = KeptRows(spill), self._runner.pace()
@@ -174,11 +174,11 @@ class Reading:
                 rows.add(found)
                 await pace()
         except SqlError as error:
-            self._failure = self._failure or error.again()  # whose traceback would hold the file
+            self._failure = self._failure or error.again()  # a copy: the traceback would keep the spill file open
             self._stop()
 
     def _stop(self) -> None:
-        """No more rows are found."""
+        """Abandon the query's remaining rows."""
         self._rows, self._is_over = iter(()), True
 
     def close(self) -> None:

@@ -1,6 +1,6 @@
-"""What a transaction does within the turn of the loop that brought it: what takes a moment, and waits for nobody.
+"""The fast path of transactions: short reads, writes and commits that never yield to the event loop.
 
-Whether that is so is found out by trying. If not, nothing has happened, and the statement is executed as any other.
+Each method is an attempt. If it would wait or take long, it has no effect and the statement takes the general path.
 """
 
 from __future__ import annotations
@@ -43,22 +43,22 @@ from query.store.entries import CATALOG, SQL, Commit, RelyingCommit
 from query.types import Value
 
 SMALL_BYTES = 64 * 1024
-"""Of an entry that is written in a moment."""
+"""The largest encoded size of the rows that the fast path commits."""
 
 
 class PromptTransaction(Transaction):
-    """A transaction that can do so, for statements that were begun."""
+    """A transaction with synchronous fast-path methods, which may be called after `begin_statement`."""
 
     __slots__ = ()
 
     def change_now(self, written: WrittenChange, inputs: Sequence[Value]) -> Outcome | None:
-        """See `change`. None: it takes longer, somebody is in the way, or it is wrong."""
+        """Try to execute a write synchronously. Return None if it is slow, blocked or fails; then use `change`."""
         tools, version = self.tools, self.tools.overlay.version
         if tools.locks.tables or written.firing is not None:
             return None
         settling = self.settling()
         self.locked.begin_statement()
-        with suppress(SqlError, RowTaken, NoValueLeft, apsw.Error):  # whatever it is, `change` meets it again
+        with suppress(SqlError, RowTaken, NoValueLeft, apsw.Error):  # the general path will meet the same error
             found = tools.runner.run_now(partial(self._checked, lambda each: each.change(written, inputs), settling))
             self.check_plan(is_strict=True)
             if self.keep_locked() and self._are_free(found, settling.keys) and tools.access.is_newest():
@@ -67,7 +67,7 @@ class PromptTransaction(Transaction):
         return None
 
     def own_few(self, change: SmallChange, *, is_last: bool = False) -> Sequence[Own] | None:
-        """What `change_few` needs of a change; None: there is more to it."""
+        """Return the uncommitted rows that a fast-path write must see, or None if it cannot use `change_few`."""
         tools = self.tools
         if tools.locks.tables or self.locked:
             keeper = tools.locks.keeper if is_last and change.scope else None
@@ -87,11 +87,14 @@ class PromptTransaction(Transaction):
         *,
         is_last: bool = False,
     ) -> int | RowsTaken | None:
-        """How many rows a small change concerns, or what somebody else has of them. None: as `change_now`.
+        """Try a small write on the shared fast-path connection.
 
         Args:
-            is_last: The transaction ends behind it. If it reads no table, its entry says by which catalog it goes, and
-                nobody has to look here whether that is the present one.
+            is_last: The transaction commits next. If the write reads no table, its entry names the catalog version, so
+                the catalog need not be checked here.
+
+        Returns:
+            The row count, a blocked lock request, or None if the general path is needed.
         """
         tools, read = self.tools, change.read
         try:
@@ -124,7 +127,7 @@ class PromptTransaction(Transaction):
         return len(rows)
 
     def _are_free(self, changes: Sequence[Changed], keys: Keys) -> bool:
-        """Whether nobody has the rows, or keys, that these change; this transaction has them then."""
+        """Try to lock the changed rows and key values without waiting, and return whether that succeeded."""
         locks, holder = self.tools.locks, self.holder
         if any(locks.take_table(holder, parent, WRITING) for parent in self.locked.parents):
             return False
@@ -137,13 +140,14 @@ class PromptTransaction(Transaction):
         return not keys or locks.take_keys(holder, keys, is_last=False) is None
 
     def commit_soon(self, tell: Callable[[str | FreecloudError], None], *, is_newest: bool = True) -> bool | None:
-        """See `commit`. `tell` is called when others have agreed, or not; then it is for the caller to `end` it.
+        """Propose the commit without waiting. `tell` gets the outcome, after which the caller must call `end`.
 
         Args:
-            is_newest: The catalog is known to be; else the entry says which one it was, and is refused if that is old.
+            is_newest: The catalog is known to be current. Otherwise the entry names its version, and is rejected if
+                that is outdated.
 
         Returns:
-            False: Nothing has changed, so nobody has to agree. None: it takes longer.
+            True if it was proposed, False if nothing has changed, and None if the general path is needed.
         """
         overlay = self.tools.overlay
         if self._objects or self.has_snapshot or self.holder.has_lapsed or not overlay.has_few_rows:
@@ -170,49 +174,54 @@ class PromptTransaction(Transaction):
         return True if is_proposed else None
 
     def _takes_parents(self) -> bool:
-        """Whether `take_referred` is done in a moment. Who changes one of them meanwhile still has its lock."""
+        """Try to lock the rows that deferred foreign keys reference, without waiting; return whether that succeeded.
+
+        One lookup suffices, because a transaction that changes such a row meanwhile still holds its lock.
+        """
         locks = self.tools.locks
         if locks.keeper is None:
-            with suppress(SqlError, apsw.Error):  # whatever it is, `commit` meets it again
+            with suppress(SqlError, apsw.Error):  # `commit` will meet the same error
                 return locks.take(self.holder, self.tools.runner.run_now(Parents(self).find), KEY_SHARE) is None
         return False
 
     def waits_for(self, taken: RowsTaken, go_on: Callable[[], None]) -> bool:
-        """See `wait_for`: whether somebody else has these rows; then `go_on` is called when he has ended. False: nobody
-        has them, or he waits for this one."""
+        """Schedule `go_on` for when the transaction that has locked these rows releases them.
+
+        Return False if the rows are free, or if waiting would deadlock.
+        """
         locks, holder = self.tools.locks, self.holder
         holder.waits_for = None
         other = locks.who_has(holder, taken)
         return other is not None and locks.call_when_ended(holder, other, go_on)
 
     def waits_no_more(self) -> None:
-        """It was cancelled: what has to be called is called in vain."""
+        """Leave the wait-for graph after a cancel. The scheduled callback still runs, and must do nothing."""
         self.holder.waits_for = None
 
     def settle(self, *, is_committed: bool) -> None:
-        """Others have agreed, or not."""
+        """End the transaction once the outcome of its proposed commit is known."""
         self.holder.has_committed = is_committed
         self.end()
 
     def rows_now(self, read: ShortRead, inputs: Sequence[Value]) -> Sequence[Row] | None:
-        """All rows of a query, with what the transaction has changed. None: it takes longer, or fails."""
+        """Try to run a query synchronously, seeing uncommitted changes. Return None if it is slow or fails."""
         tools, written = self.tools, read.written
         own = tools.overlay.few_of(read.tables)
         if own is not None and (found := tools.short_reads.rows(read, inputs, own)) is not None:
             return found
         if not tools.access.is_newest():
             return None
-        with suppress(SqlError, apsw.Error):  # likewise
+        with suppress(SqlError, apsw.Error):  # the general path will meet the same error
             found = tools.runner.run_now(lambda: list(tools.connection.run(written, inputs)))
             self.check_plan(is_strict=True)
             return found if tools.access.is_newest() else None
         return None
 
-    # --- to another process, and from there -------------------------------------------------------------------
+    # --- transfer between processes -----------------------------------------------------------------------------
 
     @property
     def can_move(self) -> bool:
-        """Whether it has changed nothing but rows, and is not amid a COPY. Sharded tables stay in this process."""
+        """Whether the transaction can move to the worker: it changed only unsharded rows and is not inside a COPY."""
         if self.registration.since is not None:
             involved = involved_tables(self.catalog)
             if any(map(self.tools.overlay.has_written, involved)) or not involved.isdisjoint(self.locked.tables):
@@ -221,11 +230,18 @@ class PromptTransaction(Transaction):
 
     @property
     def reads(self) -> dict[int, int]:
-        """See `lock`. The client's own session notes them all, wherever the rows are."""
+        """The tables that must be unchanged at commit; see `lock`.
+
+        The client's session records all of them, even while the worker holds the rows.
+        """
         return self._reads
 
     async def hand_over(self, version: int) -> tuple[Iterable[MovedRow], Terms]:
-        """What somebody needs to go on with it who has its rows up to this version. Raises 57014 if cancelled."""
+        """Export the rows written after `version`, and the state that another process needs to continue.
+
+        Raises:
+            SqlError: 57014 if cancelled.
+        """
         overlay, timing = self.tools.overlay, self.timing
         find = partial(overlay.rows_behind, version)
         rows = await self.tools.runner.run_between(find, is_long=not overlay.has_few_rows)
@@ -234,10 +250,10 @@ class PromptTransaction(Transaction):
         return rows, Terms(overlay.extent, entries, self.has_snapshot, locked, timing.said, free, timing.packed())
 
     async def take_over(self, version: int, rows: Iterable[MovedRow], terms: Terms, newest: Catalog) -> None:
-        """Go on with what `hand_over` has given in another process. If this fails it can be done again.
+        """Import the rows and state that `hand_over` exported in another process. Safe to retry after a failure.
 
         Raises:
-            SqlError: 40001, a table of the rows is another one by now; 57014, somebody has cancelled this.
+            SqlError: 40001 if a written table has been altered since; 57014 if cancelled.
         """
         self.know(newest)
         overlay, entries = self.tools.overlay, dict(terms.entries)

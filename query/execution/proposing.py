@@ -1,4 +1,4 @@
-"""A transaction's changes on their way into the ledger: what each of its tables has, and the entry with all of that."""
+"""Build a transaction's commit entry and propose it to Raft, first staging whatever does not fit."""
 
 from __future__ import annotations
 
@@ -48,22 +48,22 @@ from query.store.entries import (
 )
 
 COMMIT_S = 30.0
-"""For an entry to be agreed on."""
+"""The timeout for Raft to commit one entry."""
 
 APPLY_PIECE_S = 2.0
-"""Added for each staged piece, which is applied with the commit. An idle node takes about a twentieth of this."""
+"""Extra commit timeout per staged chunk, which is applied with the commit. An idle node needs about a twentieth."""
 
 ENTRY_BYTES = 1023 * 1024
-"""What the ledger takes, less what it puts around it."""
+"""The largest payload of a Raft entry: the entry limit minus the envelope."""
 
 INLINE_IMAGE_BYTES = 64 * 1024
-"""Larger images are staged before their commit."""
+"""Images of sharded rows that exceed this size in total are staged before their commit."""
 
 FEW_OBJECTS = 50
-"""Are made, or dropped, in one step."""
+"""The most catalog objects that a commit creates or drops in one apply step."""
 
 TRIES_MAX = 100
-"""Of definitions, while others are committed between the look at the catalog and their own entry."""
+"""Attempts to commit DDL while other DDL keeps committing between the conflict check and the proposal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ async def propose(
     reliance: Reliance | None,
     sharding: Sharding | None = None,
 ) -> None:
-    """Have the entry agreed on with all of its rows, which were read by this catalog; what does not fit goes before."""
+    """Commit the entry and its rows through Raft, staging what does not fit. The rows were read under `stored`."""
     once = partial(_propose, tools, entry, rows, stored, shared, reliance, sharding)
     await (once() if sharding is None else retry_while_full(tools.runner, once))
 
@@ -116,12 +116,12 @@ async def _propose(
     payload = SQL.encode(_relying(whole, reliance, shared, sharding))
     is_heavy = len(steps) > len(rows) or len(entry.objects) > FEW_OBJECTS
     room = ENTRY_BYTES if shared is None else PIECE_BYTES
-    if len(payload) > room or is_heavy:  # only what has pieces is sure to be applied in steps
+    if len(payload) > room or is_heavy:  # only a staged commit is sure to be applied in steps
         await staged.add(last)
         payload, last = SQL.encode(_relying(replace(entry, staged=staged.name), reliance, shared, sharding)), ()
     if shared is not None and reliance is None and sharding is None:
         sharing = SQL.encode(SharingCommit((), last, entry.reads, staged.name, (), shared.seen))
-        try:  # alone, for only then is its level asked for
+        try:  # unbatched, because only then is the mesh's feature level checked
             await tools.access.propose(sharing, deadline=staged.commit_deadline(), takes_long=True)
         except FreecloudError as error:
             if error.stable_code != BEHIND:
@@ -148,7 +148,7 @@ def _relying(entry: Commit, reliance: Reliance | None, shared: Shared | None, sh
 
 
 class _Staged:
-    """The pieces that go before one commit; without any it has no name."""
+    """Proposes the chunks that precede one commit. `name` identifies them, and is empty until the first one."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -187,7 +187,7 @@ def _fits(entry: Commit) -> bool:
 
 
 def _readable(codec: Codec, message: object, what: str) -> bytes:
-    """Its bytes; 54000 with these words if no node would read them."""
+    """Encode a message. Raise 54000 with the text `what` if it exceeds the decoder's limits."""
     written = codec.encode(message)
     try:
         codec.decode(written)
@@ -205,7 +205,10 @@ async def propose_defined(
     reliance: Reliance | None,
     sharding: Sharding | None = None,
 ) -> None:
-    """`propose`, with definitions that were made over this catalog; see `execution.clashes`."""
+    """Propose a commit with DDL, checking it for conflicts with DDL committed since the catalog `stored`.
+
+    See `query.execution.clashes`.
+    """
     written = {
         oid: b"" if now is None else _readable(CATALOG, now, f'the definition of "{now.name}" is too long')
         for oid, now in defined.items()
@@ -229,7 +232,7 @@ async def propose_defined(
 
 
 def changed_rows(written: WrittenChange, table: Table, outcome: Outcome, catalog: Catalog) -> ChangedRows:
-    """A statement's rows, for the store."""
+    """Convert one statement's changed rows to their commit form, bypassing the overlay."""
     entry, rows = catalog.entry_of(table.oid), outcome.rows
     if written.kind == "insert":
         return ChangedRows(table.oid, entry, written.columns, inserted=[row.values or () for row in rows])

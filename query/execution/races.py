@@ -1,6 +1,7 @@
-"""Rows that somebody has changed between the moments at which a statement found them and locked them.
+"""Detect rows that changed between a statement's reading and locking them.
 
-At READ COMMITTED such a statement begins anew, as PostgreSQL looks at the row again; else its commit would be refused.
+Under READ COMMITTED the statement then restarts, where PostgreSQL would recheck the row. Otherwise its commit would be
+rejected.
 """
 
 from __future__ import annotations
@@ -19,22 +20,22 @@ from query.execution.tools import Tools
 from query.shards.writing.rechecks import stamp_query
 
 RACES_MAX = 3
-"""So often a statement is computed anew for rows that are changed through other nodes; then its commit is refused."""
+"""Restarts of a statement whose rows other nodes keep changing. After that its commit is rejected."""
 
 DUPLICATES_MAX = 20
-"""For so many of its keys an upsert begins anew; then it is told 23505, or its commit is refused."""
+"""Restarts of an upsert whose keys are inserted concurrently. After that it gets 23505, or its commit is rejected."""
 
 
 class Races:
-    """Those of one statement.
+    """Decides whether one statement must restart because of concurrent writes.
 
     Args:
-        tools: Of its session.
-        tables: That it changes.
+        tools: The session's resources.
+        tables: The tables that the statement changes.
     """
 
     layer_of_keys: int | None = None
-    """Of its holder, with the keys that an upsert has taken in this process after it was computed in a thread."""
+    """The lock layer with the key values that an upsert locked locally after it was computed in a thread."""
 
     _keys_lost = 0
 
@@ -43,25 +44,26 @@ class Races:
         self._tables = tuple(tables)
         self._entries: list[int] = []
         self._lost = 0
-        self._duplicates: tuple[object, ...] = ()  # one that is met again, in an unchanged row, is none of a race
+        self._duplicates: tuple[object, ...] = ()  # a duplicate seen again in an unchanged row is not a race
         self._outdated: set[tuple[int, int, int]] = set()
         self._has_looked_twice = False
         self.has_asked = False
-        """Its locks came from another node, and others have gone on meanwhile."""
+        """Whether the statement got locks from another node, which let other transactions run meanwhile."""
         self.asked_for: tuple[object, ...] = ()
-        """What it wanted of that node last, once it has wanted keys."""
+        """A summary of the statement's last request to the remote lock manager, once it has requested key values."""
 
     def begin(self) -> None:
-        """The statement is about to look for its rows."""
+        """Record each table's last change, before the statement reads its rows."""
         self._entries, self.layer_of_keys = self._last_entries(), None
 
     async def is_lost(self, changes: Sequence[Changed]) -> bool:
-        """Whether it has to begin anew, now that it has the locks of what it has found: another session of this
-        process had a row while the statement was computed in a thread, and let go of it before it was locked.
+        """Return whether the statement must restart because a row changed before the statement locked it.
+
+        That can happen while it runs in a thread or waits for the lock manager.
 
         Raises:
-            SqlError: 40001, the row is as its own transaction has changed it, and would be found again; as
-                `is_lost_to_any`.
+            SqlError: 40001 if the stale row is the transaction's own copy, which a restart would find again; 57014 on a
+                cancel or timeout.
         """
         if not (self._tools.runner.was_aside or self.has_asked):
             return False
@@ -76,10 +78,10 @@ class Races:
         return False
 
     async def is_lost_to_any(self, changes: Sequence[Changed]) -> bool:
-        """The same for any number of rows, and whichever process has had them.
+        """Return whether any process has changed the rows since they were read. Uses a thread, so rows may be many.
 
         Raises:
-            SqlError: 57014, it was cancelled, or has taken too long.
+            SqlError: 57014 on a cancel or timeout.
         """
         has_cascaded = any(change.table.oid not in self._tables for change in changes)
         if self._lost == RACES_MAX or (not has_cascaded and self._entries == self._last_entries()):
@@ -90,16 +92,16 @@ class Races:
         return True
 
     async def has_lost_keys(self, check: Callable[[], None]) -> bool:
-        """Whether somebody has committed one of its keys before it had the lock: `check` raises then.
+        """Return whether another transaction committed one of the keys before it was locked, so that `check` raises.
 
         Raises:
-            SqlError: 57014, it was cancelled, or has taken too long.
+            SqlError: 57014 on a cancel or timeout.
         """
         if self._keys_lost == DUPLICATES_MAX or self._entries == self._last_entries():
             return False
         try:
             await self._tools.runner.run(check, is_long=True)
-        except SqlError as error:  # or the table is gone, which the statement is told when it begins anew
+        except SqlError as error:  # a duplicate, or a dropped table, which the restart will report
             if error.sqlstate == "57014":
                 raise
             self._keys_lost += 1
@@ -107,15 +109,17 @@ class Races:
         return False
 
     def may_have_lost_keys(self) -> bool:
-        """Whether somebody may have committed one of its keys before it had the lock. Once: keys that are drawn by
-        chance are new each time."""
+        """Return whether another transaction may have committed one of the keys before it was locked.
+
+        True at most once, because random keys differ on every restart.
+        """
         if self._has_looked_twice or self._entries == self._last_entries():
             return False
         self._has_looked_twice = True
         return True
 
     def may_have_missed_conflict(self, changes: Sequence[WrittenChange], error: SqlError, in_the_way: Rows) -> bool:
-        """Whether the error may be about a row that was applied when ON CONFLICT had just looked for it."""
+        """Return whether a unique violation may come from a row committed just after ON CONFLICT looked for it."""
         if error.sqlstate != "23505" or all(each.conflict is None for each in changes):
             return False
         stamps = [self._tools.short_reads.stamp(oid, min(rows)) for oid, rows in in_the_way.items() if len(rows) == 1]
@@ -134,5 +138,5 @@ class Races:
             text = f"SELECT 1 WHERE ({stamp_query(self._tools.short_reads.known_catalog, change.table.oid)}) = ?2"
         try:
             return not stamps or sum(1 for _ in self._tools.connection.sqlite.executemany(text, stamps)) == len(stamps)
-        except apsw.SQLError:  # the table is gone, which the statement is told when it begins anew
+        except apsw.SQLError:  # the table was dropped, which the restart will report
             return False

@@ -28,11 +28,11 @@ class MustWait(Exception):
 
 
 class Replay:
-    """The calls of one session's current statement."""
+    """Records the side-effecting calls of a session's current statement, so that a restart reuses their results."""
 
     def __init__(self) -> None:
         self.position = 0
-        """The number of calls that still count."""
+        """The number of recorded calls that do not belong to an abandoned attempt."""
         self.can_restart = False
         """The running job may raise `MustWait`."""
         self._made: list[tuple[Hashable, bool]] = []

@@ -1,4 +1,4 @@
-"""The rows of a query, which on small tables end with the error that PostgreSQL would have come upon first."""
+"""Error-order emulation: make a query on small tables fail with the error that PostgreSQL would hit first."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from query.types import Value
 
 
 class Retracing:
-    """Of one plan.
+    """Runs one query so that, on small tables, it raises the same error as in PostgreSQL.
 
     Args:
-        written: The same query for SQLite.
-        context: Makes one like that in which it was understood.
+        written: The query's SQLite translation.
+        context: Creates a context like the one in which the query was bound.
     """
 
     def __init__(
@@ -43,8 +43,8 @@ class Retracing:
         return tables_of(self._query)
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
-        """As `Connection.run` gives them. The first ones are held back, for the query may begin anew."""
-        # Not behind the last row: that of a cursor may be fetched when the tables have changed.
+        """Yield the query's rows. The first ones are buffered, because an error may restart the query."""
+        # Check now, not after the last row: a cursor may fetch that when the tables have changed.
         passed_over = self._passed_over(connection, catalog, inputs) if self._doubts else None
         first: list[Row] = []
         try:
@@ -67,7 +67,7 @@ class Retracing:
             raise passed_over
 
     def _passed_over(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> SqlError | None:
-        """PostgreSQL's error, if it may be of a row that SQLite does not come to."""
+        """Return the error that PostgreSQL would raise for a row that SQLite may never evaluate, or None."""
         try:
             with _unless_refused(), self._standing_still(connection) as are_small:
                 if are_small and self._is_doubtful(connection, inputs):
@@ -81,7 +81,7 @@ class Retracing:
     def _instead_of(
         self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
     ) -> Iterator[Row]:
-        """All rows, if PostgreSQL has no error. Else raises its error, or this one."""
+        """Return a failed query's rows if PostgreSQL would succeed, or raise PostgreSQL's error or this one."""
         if error.sqlstate.startswith(OF_A_VALUE) and self._tables:
             with _unless_refused(), self._standing_still(connection) as are_small:
                 if are_small and self._retrace(connection, catalog, inputs) and may_begin:
@@ -94,7 +94,7 @@ class Retracing:
 
     @contextmanager
     def _standing_still(self, connection: Connection) -> Iterator[bool]:
-        """Whether all tables are small. While SQLite is not done with that, what begins sees the same state of them."""
+        """Yield whether all tables are small, holding a cursor open so that the block's queries share a snapshot."""
         are_large = " OR ".join(f"EXISTS (SELECT 1 FROM t{oid} LIMIT 1 OFFSET {ROWS_MAX})" for oid in self._tables)
         with closing(connection.execute(f"SELECT {are_large}")) as looking:
             yield not next(looking)[0]
@@ -110,7 +110,7 @@ class Retracing:
 
 @contextmanager
 def _unless_refused() -> Iterator[None]:
-    """That SQLite does not take a statement of ours, as when a table is gone by now, says nothing of the client's."""
+    """Suppress SQLite's rejection of an internal query, as for a dropped table: it says nothing about the client's."""
     try:
         yield
     except apsw.SQLError as error:
@@ -119,7 +119,10 @@ def _unless_refused() -> Iterator[None]:
 
 
 def _run(connection: Connection, written: Written, inputs: Sequence[Value]) -> Iterator[Row]:
-    """Within `_standing_still`, which was shown the tables. To do that again might drop one, and SQLite cannot."""
-    interrupts.check()  # these statements are too short for SQLite to ask
+    """Run an internal query inside `_standing_still`, which has already flushed the overlay.
+
+    Flushing again might drop a table, which SQLite cannot do while a cursor is open.
+    """
+    interrupts.check()  # these statements are too short to trigger SQLite's progress handler
     connection.provide(written.functions, written.system)
     return connection.sqlite.execute(written.text, tuple(inputs[: written.inputs]))

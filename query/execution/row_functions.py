@@ -1,7 +1,7 @@
-"""Functions that give rows, as tables of SQLite's: `f(1, t.c2)` in FROM.
+"""Expose set-returning functions as SQLite virtual tables, for `f(1, t.c2)` in FROM.
 
-Their arguments are hidden columns of the table: SQLite finds out by itself which of the tables beside it has to be read
-before, so that each row of that one gets the rows of its own.
+The arguments are hidden columns. SQLite's planner therefore reads the tables that they depend on first, and calls the
+function for each of their rows.
 
 Source: SQLite's documentation, "The Virtual Table Mechanism of SQLite", section 2.3.2.
 """
@@ -19,19 +19,19 @@ from query.types import Value
 Row = tuple[Value, ...]
 
 ROWS_EXPECTED = 100
-"""Of a call: what the planner goes by, as PostgreSQL's does by 1,000 of most functions."""
+"""The planner's estimate of rows per call. PostgreSQL assumes 1,000 for most functions."""
 
 COST_OF_A_CALL = 1000.0
-"""Much, so that what can be read once is not read for each row of something else."""
+"""The planner's cost of a call. It is high, so that a function is not needlessly put in an inner loop."""
 
 
 class RowFunction:
-    """A module for `apsw.Connection.create_module`.
+    """A virtual table module (`apsw.Connection.create_module`) for one set-returning function.
 
     Args:
-        call: What gives the rows.
-        arity: How many arguments it takes.
-        width: How many columns its rows have.
+        call: Produces the rows.
+        arity: The number of arguments.
+        width: The number of result columns.
     """
 
     def __init__(self, call: Callable[..., Iterable[Row]], arity: int, width: int) -> None:
@@ -40,7 +40,7 @@ class RowFunction:
         self.width = width
 
     def register(self, connection: apsw.Connection, name: str) -> None:
-        """Have the function on a connection, by this name."""
+        """Register the function on a connection under this name."""
         connection.create_module(
             name,
             self,  # type: ignore[arg-type]  # what is only read needs fewer methods than the protocol lists
@@ -60,7 +60,7 @@ class RowFunction:
     Create = Connect
 
     def BestIndexObject(self, found: Any) -> bool:  # noqa: N802
-        """Have all arguments told, in their order; a plan that does not know them yet is none."""
+        """Request all arguments, in order, and reject a join order in which some are not yet available."""
         given = set()
         for place in range(found.nConstraint):
             argument = found.get_aConstraint_iColumn(place) - self.width
@@ -79,13 +79,13 @@ class RowFunction:
         return _Cursor(self.call)
 
     def Disconnect(self) -> None:  # noqa: N802
-        """It holds nothing."""
+        """Do nothing: the table holds no resources."""
 
     Destroy = Disconnect
 
 
 class _Cursor:
-    """The rows of a call, one after the other."""
+    """A virtual table cursor over the rows of one function call."""
 
     def __init__(self, call: Callable[..., Iterable[Row]]) -> None:
         self._call = call

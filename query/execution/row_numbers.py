@@ -1,4 +1,4 @@
-"""Many numbers of rows, a bit each: what another process has changed is told in a moment, however much it is."""
+"""A bitmap of row ids, which makes even a very large set quick to send between processes."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import TypeVar, cast
 S = TypeVar("S")
 
 PAGE = 4096
-"""Numbers that lie together."""
+"""Consecutive row ids per bitmap page."""
 
 
 class RowNumbers(AbstractSet[int]):
-    """A set of them.
+    """An immutable set of row ids, stored as a paged bitmap.
 
     Args:
-        pages: Bits, the lowest first, by what comes out when the numbers are divided by `PAGE`.
+        pages: Little-endian bitmaps, keyed by `row id // PAGE`.
     """
 
     def __init__(self, pages: Mapping[int, bytes]) -> None:
@@ -24,7 +24,7 @@ class RowNumbers(AbstractSet[int]):
 
     @classmethod
     def of(cls, numbers: Iterable[int]) -> RowNumbers:
-        """These."""
+        """Build a bitmap from row ids."""
         pages: dict[int, bytearray] = {}
         for number in numbers:
             page = pages.get(number // PAGE)
@@ -35,7 +35,7 @@ class RowNumbers(AbstractSet[int]):
 
     @classmethod
     def _from_iterable(cls, it: Iterable[S]) -> AbstractSet[S]:
-        return frozenset(it)  # `&` and its like make a plain one
+        return frozenset(it)  # `&` and similar operators return a plain set
 
     def __contains__(self, number: object) -> bool:
         assert isinstance(number, int), "rows have nothing else"
@@ -51,7 +51,7 @@ class RowNumbers(AbstractSet[int]):
         return sum(int.from_bytes(page, "little").bit_count() for page in self.pages.values())
 
     def __or__(self, other: AbstractSet[S]) -> AbstractSet[int | S]:
-        """Bits again: to spell out a million for the sake of one more would keep everybody waiting."""
+        """Return the union as a bitmap: expanding a million ids to add one would block other sessions."""
         more = other if isinstance(other, RowNumbers) else RowNumbers.of(cast("AbstractSet[int]", other))
         pages = dict(self.pages)
         for place, page in more.pages.items():
@@ -70,7 +70,6 @@ class RowNumbers(AbstractSet[int]):
         )
 
     def isdisjoint(self, other: Iterable[int]) -> bool:
-        """Whether they have no number in common."""
         if not isinstance(other, RowNumbers):
             return not any(number in self for number in other)
         return not any(

@@ -1,9 +1,8 @@
-"""What holds between rows: unique keys, and references.
+"""Check unique and foreign key constraints within a transaction.
 
-Within a transaction a statement is told at once that it breaks such a rule. Whatever is committed is checked by the
-store once more, against what others have done meanwhile. It never sees temporary tables: what is deferred of them is
-noted, and checked here before the commit. So it is with foreign keys that are NOT VALID (`store.references`), and with
-the rows of sharded tables, most of which the store lacks.
+A statement gets its violation immediately. The store checks again at commit, against concurrent changes. It cannot do
+so for temporary tables, NOT VALID foreign keys (`query.store.references`) or sharded tables, most of whose rows it
+lacks. Their deferred checks are recorded, and run here before the commit.
 
 Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 """
@@ -48,19 +47,19 @@ DISABLED = "disabled"
 TABLES_KEPT = 256
 
 WORTH_AN_INDEX = 50
-"""Rows that are looked for among those of the transaction."""
+"""The number of lookups from which it pays to index the transaction's uncommitted rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Referred:
-    """A foreign key, and whose it is."""
+    """A foreign key and its referencing table."""
 
     table: Table
     key: ForeignKey
 
 
 def references_to(catalog: Catalog, table: Table) -> Sequence[Referred]:
-    """The foreign keys that refer to a table, the oldest first."""
+    """Return the foreign keys that reference a table, oldest first."""
     if not catalog.is_referred_to(table.oid):
         return []
     return _references_to(catalog, table.oid)
@@ -74,7 +73,7 @@ def _references_to(catalog: Catalog, oid: int) -> Sequence[Referred]:
 
 
 def is_plain(written: WrittenChange, table: Table, catalog: Catalog) -> bool:
-    """Whether the store can see to all that a statement has to keep to."""
+    """Return whether the checks at commit time suffice to enforce all unique and foreign keys for this write."""
     if written.conflict is not None:
         return False
     if written.kind == "insert":
@@ -82,12 +81,12 @@ def is_plain(written: WrittenChange, table: Table, catalog: Catalog) -> bool:
     keys = (referred.key for referred in references_to(catalog, table))
     if written.kind == "delete":
         return not any(key.on_delete in CASCADES for key in keys)
-    # Not RESTRICT either: the store is content if another row has the key in the end.
+    # RESTRICT does not qualify either: the store accepts it if another row ends up with the key.
     return all(key.on_update == NO_ACTION or written.changed.isdisjoint(key.target_columns) for key in keys)
 
 
 def scope_of(written: WrittenChange, table: Table, catalog: Catalog) -> Scope:
-    """Of the permit that covers a statement; (): none does."""
+    """Return the scope of the cached insert lock that would cover a statement, or () if it is not a plain INSERT."""
     if written.kind != "insert" or written.conflict is not None:
         return ()
     referred = (_referred_key(catalog.table(key.target), key) for key in table.foreign_keys)
@@ -95,32 +94,32 @@ def scope_of(written: WrittenChange, table: Table, catalog: Catalog) -> Scope:
 
 
 def parents_of(written: WrittenChange, table: Table) -> Scope:
-    """The tables, `as_parent`, to which a plain statement may make new references."""
+    """Return the lock ids (`as_parent`) of the tables to which a write may add foreign key references."""
     keys = (key for key in table.foreign_keys if written.kind == "insert" or written.changed.intersection(key.columns))
     return tuple(as_parent(key.target) for key in keys)
 
 
 def unique_keys(table: Table, catalog: Catalog) -> dict[int, tuple[int, ...]]:
-    """The columns of its keys and unique indexes, by the numbers of these."""
+    """Return the columns of each unique constraint and unique index of a table, by its oid."""
     indexes = (index for index in catalog.indexes(table.oid) if index.unique)
     found = {key.oid: key.columns for key in table.keys}
     return found | {index.oid: tuple(part.column for part in index.parts if part.column) for index in indexes}
 
 
 def keyed_columns(table: Table, catalog: Catalog) -> set[int]:
-    """Those of all `unique_keys`."""
+    """Return the columns that belong to any unique constraint or unique index of a table."""
     return set().union(*unique_keys(table, catalog).values())
 
 
 class Rules:
-    """The rules between the rows that one transaction sees.
+    """Checks unique and foreign keys against the rows that one transaction sees, and collects the locks needed.
 
     Args:
-        connection: On which the transaction's overlay is.
-        catalog: Of the transaction.
-        overlay: Of the transaction.
-        timing: What SET CONSTRAINTS has said.
-        newest: See `Settling`.
+        connection: The connection that has the transaction's overlay.
+        catalog: The transaction's catalog.
+        overlay: The transaction's uncommitted changes.
+        timing: Its SET CONSTRAINTS state.
+        newest: Reads the latest committed state, if the transaction has a fixed snapshot.
     """
 
     def __init__(
@@ -132,25 +131,28 @@ class Rules:
         self._timing = timing
         self._newest = newest
         self.keys: dict[int, dict[int, set[int]]] = {}
-        """See `locks.Keys`: others who want the same wait for this transaction."""
+        """The key values and rows that the statement has to lock for these checks; see `Keys`."""
 
     def _note(self, key: int, values: Row) -> None:
         if self._timing.ahead is None or self._overlay.count <= LOCKED_ROWS_MAX:  # `ahead` is set during a COPY
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
 
     def note_row(self, strength: int, table: Table, row: int) -> None:
-        """The statement goes by this row, which it does not change."""
+        """Record a lock to take on a committed row that the statement depends on but does not change."""
         if row > 0:
             self.keys.setdefault(strength, {}).setdefault(table.oid, set()).add(row)
 
     def note_removal(self, table: Table, row: int) -> None:
-        """Keys of the table may come to be free. While any value of one is locked, inserts look for what is in their
-        way, and do not leave that to the store: the number of a row that goes is a value which nobody else wants."""
+        """Record a dummy key lock, because deleting or updating this row may free a unique key value.
+
+        While any key value is locked, inserts look for conflicting rows instead of leaving that to certification. The
+        row id serves as a value that no other transaction requests.
+        """
         if key := next(iter(unique_keys(table, self._catalog)), 0):
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(row)
 
     def match(self, table: Table, numbers: Sequence[int], equals: str = "=") -> str:
-        """Return `matching` for the session's connection."""
+        """Return a SQL condition that compares each of these columns with a parameter."""
         return matching_on(self._connection, table, numbers, equals)
 
     # --- unique keys ------------------------------------------------------------------------------------------
@@ -162,14 +164,14 @@ class Rules:
         touched: frozenset[int] | None,
         conflict: WrittenConflict | None = None,
     ) -> None:
-        """No other row has the same key as one of these, which are written.
+        """Check that the rows just written violate no unique constraint.
 
         Args:
-            touched: Columns that may be others than before; None: any.
-            conflict: What was to become of rows with the same key, which were looked for already.
+            touched: The columns that may have changed; None for any.
+            conflict: The statement's ON CONFLICT clause, which has already looked for duplicates.
 
         Raises:
-            SqlError: 23505; 40001, there is such a row that the transaction must not see.
+            SqlError: 23505; or 40001 for a duplicate that the transaction's snapshot must not see.
         """
         live = places_of(table)
         for oid, name, numbers, where in self._unique(table, rows):
@@ -182,7 +184,7 @@ class Rules:
             columns = [table.columns[number - 1] for number in numbers]
             partly = f" AND ({where})" if where else ""
             match = self.match(table, numbers) + partly
-            text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"  # numbers
+            text = f"SELECT _id FROM t{table.oid} WHERE {match} AND _id <> ?{len(columns) + 1}"
             prefetch(self._connection, table, numbers, values_in(table, numbers, rows))
             if self._timing.ahead is not None and not (where or self._newest or isinstance(table, ShardedTable)):
                 places = [live[number] for number in numbers]
@@ -209,20 +211,20 @@ class Rules:
         return SqlError("23505", what, detail=detail, fields={"n": name, "t": table.name})
 
     def _holds(self, table: Table, row: ChangedRow, condition: str) -> bool:
-        text = f"SELECT 1 FROM t{table.oid} WHERE _id = ? AND ({condition})"  # written by this program
+        text = f"SELECT 1 FROM t{table.oid} WHERE _id = ? AND ({condition})"  # the condition is generated SQL
         return self._connection.execute(text, (row.number,)).fetchone() is not None
 
     def _is_taken(self, table: Table, numbers: tuple[int, ...], partly: str, key: Sequence[Value]) -> bool:
-        """Whether a row has this key that has come since the state that the transaction sees."""
+        """Return whether a row with this key was committed after the transaction's snapshot."""
         row = self._newest and self._newest.row_with(table.oid, matching(named(table, numbers)) + partly, key)
         if row is None:
             return False
         rows, match = self._connection.committed(table.oid), self.match(table, numbers) + partly
-        before = f"SELECT 1 FROM {rows} WHERE {match} AND +_id = ?{len(key) + 1}"  # numbers come again
+        before = f"SELECT 1 FROM {rows} WHERE {match} AND +_id = ?{len(key) + 1}"  # row ids can be reused
         return self._connection.sqlite.execute(before, (*key, row)).fetchone() is None
 
     def _unique(self, table: Table, rows: Sequence[ChangedRow]) -> Iterator[tuple[int, str, tuple[int, ...], str]]:
-        """Number, name, columns and condition of all that is looked at now; the others are put off for these rows."""
+        """Yield the oid, name, columns and predicate of each unique key to check now, and record the deferred ones."""
         for key in table.keys:
             if self._timing.is_deferred(key):
                 self._put_off(table, key, values_in(table, key.columns, rows))
@@ -240,29 +242,29 @@ class Rules:
         return self._catalog.disabled_references(table.oid) is not None or is_replica(self._connection.moment)
 
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:
-        """The columns of rows that are about to be changed, for `cascades`; to be asked before they are written."""
+        """Return the old values of rows by row id, if foreign keys need them. Call this before writing the rows."""
         may_move = table.foreign_keys and any(row.values is not None for row in rows)
         if not self._catalog.is_referred_to(table.oid) and not may_move:
             return {}
         columns = ", ".join(f"c{column.number}" for column in table.columns)
-        text = f"SELECT {columns} FROM t{table.oid} WHERE _id = ?"  # numbers
+        text = f"SELECT {columns} FROM t{table.oid} WHERE _id = ?"  # contains no client text
         prefetch(self._connection, table, ID, ((row.number,) for row in rows if row.number > 0))
         found = ((row.number, self._connection.execute(text, (row.number,)).fetchone()) for row in rows)
         return {number: values for number, values in found if values is not None}
 
     def note_left(self, key: ForeignKey, was: Row) -> None:
-        """A row has these values no more, which others might refer to."""
+        """Record a lock to take on a removed key value, which other transactions might reference."""
         target = self._catalog.table(key.target)
         self._note(_referred_key(target, key), case_folded(named(target, key.target_columns), was))
 
     def referring(self, referred: Referred, key: Row) -> list[tuple[int, int]]:
-        """The rows that refer to this key: their numbers and stamps."""
+        """Return the row id and version stamp of each row that references this key."""
         match = self.match(referred.table, referred.key.columns, "IS")
-        text = f"SELECT _id, _stamp FROM t{referred.table.oid} WHERE {match}"  # numbers
+        text = f"SELECT _id, _stamp FROM t{referred.table.oid} WHERE {match}"  # contains no client text
         return list(self._connection.execute(text, key))
 
     def refuse_unseen(self, referred: Referred, key: Row) -> None:
-        """Raise 40001 if a row refers to this key that did not in the snapshot: an action would pass it over."""
+        """Raise 40001 if a row written after the snapshot references this key, because a cascade would miss it."""
         if self._newest is None:
             return
         oid, match = referred.table.oid, matching(named(referred.table, referred.key.columns))
@@ -271,7 +273,7 @@ class Rules:
             raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def check_left(self, referred: Referred, was: Row, action: str) -> None:
-        """Raise 23503 if rows still refer to a key that its row has no more, and may not."""
+        """Raise 23503 if rows still reference a removed key value, unless the check is deferred."""
         key, table = referred.key, self._catalog.table(referred.key.target)
         if action == DISABLED:  # the store would take a missing cascade for a race
             self._timing.put_off.setdefault((key.oid, True), {}).setdefault(was, self._overlay.version)
@@ -285,7 +287,7 @@ class Rules:
             raise _still_referred(table, referred, was)
 
     def check_targets(self, table: Table, rows: Sequence[ChangedRow], before: Mapping[int, Row]) -> None:
-        """Raise 23503 unless what the rows refer to is there; for `before` see `keys_before`."""
+        """Raise 23503 if these rows reference a missing key. `before` has their old values, from `keys_before`."""
         for key in table.foreign_keys:
             old = before if key.oid in table.not_valid else {row: was for row, was in before.items() if row > 0}
             keys = dict.fromkeys(values_in(table, key.columns, moved(table, key.columns, rows, old) if old else rows))
@@ -307,7 +309,7 @@ class Rules:
             raise SqlError("23503", what, detail=detail, fields={"n": key.name, "t": table.name})
 
     def check_reference(self, table: Table, key: ForeignKey, values: Row) -> None:
-        """Raise 23503 unless the row is there that one of this table refers to by these values, or may still come."""
+        """Raise 23503 unless the referenced row exists, or may still arrive later in the same COPY."""
         target = self._catalog.table(key.target)
         if row := self._row_with(target, key.target_columns, values):
             self._refuse_gone(target, key, values)
@@ -319,21 +321,21 @@ class Rules:
         raise not_present(table, key, target, values)
 
     def _refuse_gone(self, target: Table, key: ForeignKey, values: Row) -> None:
-        """Raise 40001 if the snapshot has a row with this key, and by now there is none."""
+        """Raise 40001 if the referenced key exists in the snapshot but has since been removed."""
         if self._newest is None:
             return
         match = matching(named(target, key.target_columns))
         if self._newest.row_with(target.oid, match, values) is None:
             rows, own_match = self._connection.committed(target.oid), self.match(target, key.target_columns)
-            with suppress(apsw.SQLError):  # the table, or the column, is the transaction's own
+            with suppress(apsw.SQLError):  # the transaction has created the table or column
                 text = f"SELECT _id, _stamp FROM {rows} WHERE {own_match} LIMIT 1"
                 was = self._connection.sqlite.execute(text, values).get
                 if was and self._newest.has_lost_key(target.oid, was[0], was[1], match, values):
                     raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def _row_with(self, table: Table, numbers: Sequence[int], values: Row) -> int:
-        """The number of one that has these values in these columns; 0: there is none."""
-        text = f"SELECT _id FROM t{table.oid} WHERE {self.match(table, numbers)}"  # numbers
+        """Return the id of a row with these values in these columns, or 0 if there is none."""
+        text = f"SELECT _id FROM t{table.oid} WHERE {self.match(table, numbers)}"  # contains no client text
         found = self._connection.execute(text, values).fetchone()
         return 0 if found is None else int(found[0])
 
@@ -348,7 +350,7 @@ class Rules:
                 noted.setdefault(each, self._overlay.version)
 
     def check_put_off(self) -> None:
-        """Look at what is deferred no longer. Rows and constraints that were noted may be gone by now.
+        """Run the recorded checks of constraints that are no longer deferred, skipping dropped rows and constraints.
 
         Raises:
             SqlError: 23503, 23505.
@@ -375,18 +377,21 @@ class Rules:
 
     def _check_once(self, table: Table, key: Key, values: Row) -> None:
         columns = named(table, key.columns)
-        text = f"SELECT 1 FROM t{table.oid} WHERE {self.match(table, key.columns)} LIMIT 1 OFFSET 1"  # numbers
+        text = f"SELECT 1 FROM t{table.oid} WHERE {self.match(table, key.columns)} LIMIT 1 OFFSET 1"
         if self._connection.execute(text, values).fetchone():
             raise self._duplicate(table, key.name, columns, values)
 
 
 def _referred_key(target: Table, reference: ForeignKey) -> int:
-    """The number of the key that a reference goes to; its own, if that is an index: a table's is for rows."""
+    """Return the oid under which referenced values are locked: that of the target's unique constraint.
+
+    If the target is only an index, use the foreign key's oid, because the table's oid is used for row locks.
+    """
     return next((key.oid for key in target.keys if key.columns == reference.target_columns), reference.oid)
 
 
 def places_of(table: Table) -> dict[int, int]:
-    """Where each column is among the values of a changed row, by its number."""
+    """Map each column number to its position among a changed row's values."""
     live = [column for column in table.columns if not column.dropped]
     return {column.number: place for place, column in enumerate(live)}
 
@@ -402,7 +407,7 @@ def values_in(table: Table, columns: Sequence[int], rows: Iterable[ChangedRow]) 
 def moved(
     table: Table, columns: Collection[int], rows: Sequence[ChangedRow], before: Mapping[int, Row]
 ) -> list[ChangedRow]:
-    """Those that are new, gone, or have other values in these columns than they had."""
+    """Return the rows that were inserted or deleted, or whose values in these columns changed."""
     places = places_of(table)
 
     def stays(old: Row | None, new: Row | None) -> bool:
@@ -412,14 +417,14 @@ def moved(
 
 
 def matching(columns: Sequence[Column], equals: str = "=") -> str:
-    """These columns, each equal to the parameter of its place."""
+    """Return a SQL condition that compares the nth column with the nth parameter."""
     there = (compared(column, f"c{column.number}") for column in columns)
     wanted = (compared(column, f"?{place}") for place, column in enumerate(columns, 1))
     return " AND ".join(f"{one} {equals} {other}" for one, other in zip(there, wanted, strict=True))
 
 
 def matching_on(connection: Connection, table: Table, numbers: Sequence[int], equals: str = "=") -> str:
-    """Return the same in the form that a session's connection can pass on to holders."""
+    """Return a SQL condition that compares columns with parameters, in a form that can be pushed down to shards."""
     columns = named(table, tuple(numbers))
     there = (connection.compared(table.oid, column) for column in columns)
     wanted = (compared(column, f"?{place}") for place, column in enumerate(columns, 1))
@@ -427,7 +432,7 @@ def matching_on(connection: Connection, table: Table, numbers: Sequence[int], eq
 
 
 def not_present(table: Table, key: ForeignKey, target: Table, values: Row) -> SqlError:
-    """A row refers to nothing by these values."""
+    """Return the 23503 error for a row that references a missing key."""
     refuse_padded(table, key, target, values)
     what = f'insert or update on table "{table.name}" violates foreign key constraint "{key.name}"'
     detail = f'Key {shown_key(named(table, key.columns), values)} is not present in table "{target.name}".'
@@ -445,7 +450,7 @@ def _still_referred(table: Table, referred: Referred, key: Row) -> SqlError:
 
 
 def _as_number(value: Value) -> float:
-    """Python hashes numbers alike in all processes, and nothing else."""
+    """Map a value to a number for hashing, because Python hashes only numbers identically in all processes."""
     if isinstance(value, str):
         value = value.encode(errors="surrogatepass")
     return int.from_bytes(blake2b(value, digest_size=8).digest()) if isinstance(value, bytes) else value or 0

@@ -1,7 +1,7 @@
-"""Where statements run: at once on the loop if they are short, else in a thread, so that others go on meanwhile.
+"""Run short statements on the event loop and long ones in a thread, with cancellation and timeouts.
 
-Nobody knows before how long one takes. It is begun on the loop and stopped when its time is up; what it has done is
-forgotten, and it begins anew in a thread. A thread costs 0.16 ms, as much as five short statements.
+A statement's duration is not known in advance. It starts on the loop; if it exceeds its time slice, its work is
+discarded and it restarts in a thread. A thread costs 0.16 ms, as much as five short statements.
 """
 
 from __future__ import annotations
@@ -28,36 +28,38 @@ from query.spill.rows import Pace
 T = TypeVar("T")
 
 ON_THE_LOOP_S = 0.004
-"""Less than a tick of a busy machine's scheduler."""
+"""A job's time slice on the event loop: less than a scheduler tick of a busy machine."""
 
 TURNS_MAX = 2
-"""A job gets another turn if it spent the first one waiting for a processor or importing a module."""
+"""Time slices per job. It gets a second one if it spent the first waiting for a CPU or importing a module."""
 
 THREADS_MAX = 24
-"""Who wants one more waits until another statement is done, if it ever is. Each takes 8 MiB of what the process may
-have, for its stack."""
+"""The most statement threads; further statements wait for a free one.
+
+Each thread's stack counts 8 MiB against the process's memory limit.
+"""
 
 NEVER = float("inf")
 
 CATCH_UP_PAUSES_S = (0.0, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
-"""Before each new try of a job whose snapshot was older than the copies on the holders of a shard."""
+"""Delays before retrying a job whose snapshot was older than the copies on a shard's nodes."""
 
 
 class NeedsThread(apsw.InterruptError):
-    """A job on the loop is about to wait for other nodes. It begins anew in a thread, and does not count as long."""
+    """A job on the event loop has to wait for other nodes. It restarts in a thread, without being marked as slow."""
 
 
 class TakesLong(Exception):
-    """A statement is not over within its turn, and can be executed by the worker; nothing of it is left here."""
+    """A statement exceeded its time slice and should restart in the worker process. Its effects have been undone."""
 
 
 class Runner:
-    """Runs what one session has SQLite do.
+    """Runs one session's SQLite jobs on the event loop or in a thread, and enforces cancels and timeouts.
 
     Args:
-        connection: Its own.
-        threads: Shared with the others.
-        turns: On the loop.
+        connection: The session's connection.
+        threads: The thread limit shared by all sessions.
+        turns: The record of statements that are too slow for the event loop.
     """
 
     def __init__(self, connection: apsw.Connection, threads: trio.CapacityLimiter, turns: Turns) -> None:
@@ -68,42 +70,42 @@ class Runner:
         self.replay = Replay()
         self._threads = threads
         self.turn_s = ON_THE_LOOP_S
-        """For a job on the loop."""
+        """The time slice of a job on the event loop."""
         self.timeout_s = NEVER
-        """`statement_timeout`."""
+        """The session's `statement_timeout`, in seconds."""
         self.deadline: float | None = None
-        """The end of a statement that executes others, on the clock of `time.monotonic`."""
+        """The `time.monotonic` deadline shared by a statement and those nested in it."""
         self.lock_limit_s = NEVER
-        """For one wait: `lock_timeout`."""
-        self._ends = NEVER  # the time of the job at work
+        """The session's `lock_timeout`, which applies to each wait separately."""
+        self._ends = NEVER  # the running job's deadline
         self._is_cancelled = False
         self._statement = 0
         self.was_aside = False
-        """The last job was done in a thread: others have gone on meanwhile."""
+        """Whether the last job ran in a thread, so that other sessions may have run meanwhile."""
         self.may_leave: Callable[[], bool] | None = None
-        """Whether the worker can execute the statement that begins: its first job ends with `TakesLong` then."""
+        """Returns whether the worker can execute the new statement. If so, a slow first job raises `TakesLong`."""
         self._pause = trio.CancelScope()
         self.waits_for = ""
-        """What a statement waits for at this moment, as PostgreSQL's `wait_event` calls it; "": it does not."""
+        """The statement's current wait, named like PostgreSQL's `wait_event`; empty if it is not waiting."""
         self._until = NEVER
         watch(connection)
 
     def begin_statement(self, statement: int = 0) -> None:
-        """Whoever cancels something from now on means the next jobs.
+        """Start a new statement, discarding any earlier cancel request.
 
         Args:
-            statement: Its hash, by which `Turns` knows it again; 0: it is like no other.
+            statement: The hash by which `Turns` tracks slow statements; 0 for no tracking.
         """
         self._statement = statement
         self._is_cancelled, self.may_leave = False, None
 
     @property
     def limit_s(self) -> float:
-        """The time for the next job or wait."""
+        """The timeout for the next job or wait."""
         return self.timeout_s if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
     def begin_nesting(self) -> None:
-        """Let the jobs that follow share one `statement_timeout`, until `deadline` is cleared, and keep them here."""
+        """Make later jobs share one `statement_timeout` until `deadline` is cleared, and never use the worker."""
         self.deadline, self._statement, self.may_leave = time.monotonic() + self.timeout_s, 0, None
 
     def refuse_late(self) -> None:
@@ -112,18 +114,18 @@ class Runner:
             raise self._ended()
 
     def cancel(self) -> None:
-        """What runs ends soon; for any task."""
+        """Make the running job or wait stop soon. Any task may call this."""
         self._is_cancelled = True
         self._pause.cancel()
         self._job_deadline.expire()
 
     def refuse_cancelled(self) -> None:
-        """Raise 57014 if the statement was."""
+        """Raise 57014 if the statement was cancelled."""
         if self._is_cancelled:
             raise self._ended()
 
     def pace(self) -> Pace:
-        """For work of many portions that begins now."""
+        """Return a checkpoint to await between batches of work. It raises 57014 on a cancel or timeout."""
         ends = time.monotonic() + self.limit_s
 
         async def between() -> None:
@@ -134,7 +136,7 @@ class Runner:
         return between
 
     def pause(self, seconds: float) -> None:
-        """Have a job wait. On the loop nobody may: it begins anew in a thread."""
+        """Sleep inside a job. A job on the event loop is interrupted instead, and restarts in a thread."""
         if self._until != NEVER:
             raise apsw.InterruptError("it has to wait")
         trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
@@ -148,7 +150,7 @@ class Runner:
             raise NeedsThread("it reads a sharded table")
 
     async def _wait(self, seconds: float) -> None:
-        if self._is_cancelled:  # before the job came here
+        if self._is_cancelled:  # cancelled before the sleep began
             return
         self._pause = trio.CancelScope(deadline=trio.current_time() + max(seconds, 0))
         with self._pause, self.waiting("PgSleep"):
@@ -156,7 +158,7 @@ class Runner:
 
     @contextmanager
     def waiting(self, event: str) -> Iterator[None]:
-        """What is done within waits for this, as `waits_for` says it."""
+        """Report `event` as the session's wait event for the duration of the block."""
         self.waits_for = event
         try:
             yield
@@ -164,10 +166,10 @@ class Runner:
             self.waits_for = ""
 
     async def wait_lock(self, wait: Callable[[], Awaitable[object]], event: str = "transactionid") -> None:
-        """Have a statement wait for another transaction.
+        """Wait for a lock, subject to cancellation and timeouts.
 
         Raises:
-            SqlError: 57014, as `run`; 55P03, it has waited for too long.
+            SqlError: 57014 on a cancel or `statement_timeout`; 55P03 on `lock_timeout`.
         """
         with self.waiting(event):
             is_over = await self._is_in_time(wait, min(self.limit_s, self.lock_limit_s))
@@ -178,7 +180,7 @@ class Runner:
         raise self._ended()
 
     async def wait(self, wait: Callable[[], Awaitable[object]]) -> None:
-        """Have a statement wait for something else; raises 57014, as `run`."""
+        """Wait for something other than a lock. Raises 57014 on a cancel or `statement_timeout`."""
         if not await self._is_in_time(wait, self.limit_s):
             raise self._ended()
 
@@ -195,10 +197,10 @@ class Runner:
         return SqlError("57014", f"canceling statement due to {why}")
 
     def run_now(self, job: Callable[[], T]) -> T:
-        """The result of a job that takes a moment.
+        """Run a job synchronously within one time slice, and return its result.
 
         Raises:
-            InterruptError: It takes longer. What it has left behind is the caller's to take back.
+            InterruptError: The job took too long. The caller must undo its partial effects.
         """
         self._until = time.monotonic() + ON_THE_LOOP_S
         try:
@@ -207,7 +209,7 @@ class Runner:
             self._until = NEVER
 
     def _take_turn(self, job: Callable[[], T], seconds: float) -> T:
-        """Run a job on the loop. Python code gets a second turn's time to process what SQLite found in the first."""
+        """Run a job on the event loop. Python code gets a second time slice to process SQLite's results."""
         self._job_deadline = CpuBudget(2 * seconds, min(self._until, self._ends))
         return run_until(self._job_deadline, partial(translated, job))
 
@@ -219,16 +221,16 @@ class Runner:
         is_long: bool = False,
         is_resumed: bool = False,
     ) -> T:
-        """The result of a job.
+        """Run a job and return its result: first on the event loop, and again in a thread if it is slow.
 
         Args:
-            job: Can be begun anew.
-            again: Called before that: takes back what the job has left behind.
-            is_long: It goes into a thread without a try.
-            is_resumed: It continues an earlier job, so it cannot be begun anew.
+            job: Must be restartable.
+            again: Undoes the job's effects before a restart.
+            is_long: Use a thread without trying the event loop.
+            is_resumed: The job continues an earlier one, so it cannot restart.
 
         Raises:
-            SqlError: 57014, it was cancelled, or has taken too long.
+            SqlError: 57014 on a cancel or timeout.
             TakesLong: See `may_leave`.
         """
         if self._is_cancelled:
@@ -243,7 +245,7 @@ class Runner:
                 try:
                     return self._take_turn(job, self.turn_s)
                 except NoValueLeft:
-                    self.may_leave = may_leave  # it begins anew, and may turn out to be long then
+                    self.may_leave = may_leave  # the statement restarts, and may prove slow then
                     raise
                 except NeedsThread:
                     is_long, stood_still = True, False
@@ -251,7 +253,7 @@ class Runner:
                     stood_still = time.monotonic() > self._until and time.thread_time() - began < self.turn_s / 2
                     stood_still |= len(sys.modules) > modules
                 finally:
-                    self._until = self._ends = NEVER  # what is done between the jobs has no limit
+                    self._until = self._ends = NEVER  # work between jobs has no time limit
                 if again is not None:
                     again()
                 if not stood_still:
@@ -269,7 +271,7 @@ class Runner:
                 self._turns.was_long(self._statement)
 
     async def _run_until_current(self, job: Callable[[], T], again: Callable[[], object] | None, ends: float) -> T:
-        """Run a job in a thread, and repeat it in a newer snapshot while this node lags behind the holders."""
+        """Run a job in a thread, and retry it in a newer snapshot while this node lags behind the shards' nodes."""
         for pause_s in CATCH_UP_PAUSES_S:
             try:
                 return await self._run_aside(job, ends)
@@ -302,7 +304,7 @@ class Runner:
             self._thread_cpu_s = time.thread_time() - began
 
     async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
-        """`run` what is no part of the statement that follows: neither its time, nor a reason for it to leave."""
+        """Run a housekeeping job that neither counts toward the statement's timeout nor moves it to the worker."""
         before = self.timeout_s, self.deadline, self.may_leave, self._statement
         self.timeout_s, self.deadline, self.may_leave, self._statement = NEVER, None, None, 0
         try:

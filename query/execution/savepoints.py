@@ -1,4 +1,4 @@
-"""What a transaction was when SAVEPOINT was said."""
+"""The transaction state that SAVEPOINT captures."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from query.execution.timing import SavedTiming
 
 @dataclass(frozen=True, slots=True)
 class Savepoint:
-    """One of them; see `Transaction.roll_back_to`."""
+    """The saved state that `Transaction.roll_back_to` restores."""
 
     name: str
     version: int  # of the overlay
@@ -30,7 +30,7 @@ class Savepoint:
 
 
 def place_of(name: str, savepoints: Sequence[Savepoint]) -> int:
-    """Of the last one that is called so; raises 3B001."""
+    """Return the index of the latest savepoint with this name, or raise 3B001."""
     for place in range(len(savepoints) - 1, -1, -1):
         if savepoints[place].name == name:
             return place

@@ -1,7 +1,7 @@
-"""What `nextval` and its like do in a session.
+"""A session's side of `nextval`, `currval` and `setval`.
 
-A statement cannot wait in the middle. Where the ledger has to be asked it ends, and begins anew when the answer is
-there; what it had taken it takes again.
+A running SQLite statement cannot wait. If a call needs a Raft round, the statement aborts and restarts afterwards, and
+then gets the same sequence values again.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from query.types import Value
 Row = tuple[Value, ...]
 
 ASKING = ("pg_nextval", "pg_setval", "pg_lock_row", "pg_pg_advisory", "pg_pg_try_advisory")
-"""What the functions that may end a statement are called in SQLite."""
+"""Prefixes of the SQLite function names whose calls may abort and restart a statement."""
 
 
 class NotSet(Exception):
-    """A statement has to wait until a sequence stands somewhere else, and to begin anew then."""
+    """Aborts a statement so that its `setval` can be applied. The statement then restarts."""
 
     def __init__(self, wanted: SetSequence) -> None:
         super().__init__(wanted)
@@ -36,22 +36,22 @@ class NotSet(Exception):
 
 
 class SequenceCalls:
-    """Those of one session."""
+    """Implements the sequence functions for one session."""
 
     def __init__(self, values: SequenceValues, access: Access, runner: Runner) -> None:
         self._values = values
         self._access = access
         self._runner = runner
         self.current: dict[int, int] = {}
-        """What it has taken last, by the sequence; at 0: the number of the sequence that it has taken of last."""
+        """Each sequence's `currval`, by oid. Key 0 holds the oid of the last sequence used, for `lastval`."""
         self._usable: tuple[Catalog | None, str, set[int]] = None, "", set()
         self._taken_before: deque[Taken] = deque()
-        """What the statement under way had taken before it set something: it gets the same when it begins anew."""
+        """The values that the statement drew before a `setval`, to be returned again after its restart."""
         self._set: Iterator[SetSequence] | None = None
-        """What the statement under way has set already, from its beginning; None: it is no query."""
+        """The `setval` calls that earlier attempts of this query have applied; None outside a query."""
 
     def usable(self, catalog: Catalog, role: str) -> set[int]:
-        """See `Surroundings.usable_sequences`: to look up privileges takes longer than all else of a row."""
+        """Return the cached set of sequences that the role may use. Checking privileges per row is too slow."""
         if self._usable[0] is not catalog or self._usable[1] != role:
             self._usable = catalog, role, set()
         return self._usable[2]
@@ -73,7 +73,7 @@ class SequenceCalls:
         return taken[1]
 
     def forget(self) -> None:
-        """What was taken before is not known any more: DISCARD SEQUENCES."""
+        """Forget all `currval` and `lastval` state, for DISCARD SEQUENCES."""
         self.current.clear()
 
     def current_value(self, sequence: int) -> int | None:
@@ -87,12 +87,12 @@ class SequenceCalls:
             raise NotSet(wanted)
         if done.sequence != wanted.sequence:
             raise SqlError("40001", "could not serialize access due to concurrent update")
-        if done.is_called:  # it may want another value by now, as of `max(id)`: the first one counts
+        if done.is_called:  # an argument such as `max(id)` may differ after the restart; the first value counts
             self.current[done.sequence] = done.value
         return done.value
 
     async def rows(self, begin: Callable[[], Iterator[Row]], transaction: Transaction) -> list[Row]:
-        """All rows of a query that calls such functions, however often it has to begin."""
+        """Return all rows of a query that uses sequences or locks, restarting it after each wait."""
         done: list[SetSequence] = []
         kept: list[Taken] = []
         give_back, begin = transaction.give_back, self._runner.replay.restartable(begin)
@@ -115,11 +115,11 @@ class SequenceCalls:
                 except RowTaken as error:
                     give_back()
                     await transaction.wait_for(error.holder)
-                    transaction.check_plan()  # who had the table may have altered it
+                    transaction.check_plan()  # the blocking transaction may have altered the table
                 except NoValueLeft as error:
                     await transaction.fetch_values(error.sequence, give_back())
                 except NotSet as error:
-                    with transaction.planned():  # before anything happens that cannot be taken back
+                    with transaction.planned():  # check the plan first, because `setval` cannot be undone
                         kept += transaction.taken
                     transaction.taken.clear()
                     await self._move(error.wanted, transaction)

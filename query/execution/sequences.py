@@ -1,10 +1,10 @@
-"""Values of sequences: some are fetched from the ledger at a time, and all sessions of a process take from them.
+"""Reserve sequence values through Raft in batches, and share them among the sessions of a process.
 
-`nextval` is called in the middle of a statement, where nobody can wait. If there is no value left, the statement ends
-with `NoValueLeft`, more are fetched, and it begins anew; what it had taken it takes again.
+`nextval` runs inside a SQLite statement and cannot wait. If no value is cached, the statement aborts with
+`NoValueLeft`, more are reserved, and it restarts and gets its earlier values again.
 
-Whatever moves a sequence, as `setval` does, writes its definition anew. By that every node sees that the values which
-it has fetched are void: all statements mind the catalog anyway.
+Anything that repositions a sequence, such as `setval`, rewrites its catalog entry. Every statement checks the catalog,
+so every node notices that its cached values are invalid.
 """
 
 from __future__ import annotations
@@ -26,28 +26,31 @@ from query.errors import SqlError
 from query.store.entries import SQL, Commit, ObjectChange, Reserve, SequenceAt, SetSequence
 
 AT_ONCE = 32
-"""As PostgreSQL logs them: so many may be missing after a crash."""
+"""The initial batch of sequence values. PostgreSQL also logs 32 at a time, so a crash may skip this many."""
 
 AT_ONCE_MAX = 100_000
 
 OFTEN_S = 0.5
 BUSY_MAX = 1024
-"""Where they last for less than that, four times as many are fetched the next time, up to so many."""
+"""The cap on the batch size, which quadruples whenever a batch lasts less than `OFTEN_S`."""
 
 SELDOM_S = 5.0
-"""Where they last for longer than that, as few as at first."""
+"""If a batch of values lasts longer than this, the batch size returns to `AT_ONCE`."""
 
 AHEAD = 4
-"""With so small a part of them left, more are fetched."""
+"""The next batch is prefetched when less than 1/AHEAD of the last one remains."""
 
 FETCH_S = 10.0
 
 Taken = tuple[int, int, deque[int]]
-"""A sequence, a value of it, and where that goes if it is given back: to others that are void, if it is."""
+"""A drawn value: the sequence's oid, the value, and the queue to return it to on a restart.
+
+Invalidating the cache discards that queue, so a stale value is never reused.
+"""
 
 
 class NoValueLeft(Exception):
-    """A statement has to wait for values, and to begin anew then."""
+    """Aborts a statement until more values of a sequence are reserved. The statement then restarts."""
 
     def __init__(self, sequence: int) -> None:
         super().__init__(sequence)
@@ -56,43 +59,43 @@ class NoValueLeft(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Loan:
-    """Values that another process takes from, in this order."""
+    """Reserved sequence values lent to the worker process, in the order in which to use them."""
 
     sequence: int
     values: list[int]
-    behind: int  # so many have stayed here
+    behind: int  # the number of values that stayed in this process
 
 
 class SequenceValues:
-    """Those that a process has fetched, and nobody has taken."""
+    """One process's cache of reserved but unused sequence values."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
         self._values: dict[int, deque[int]] = {}
-        self._lent: dict[int, Loan] = {}  # behind which no others were fetched, and nothing was set
-        self._entries: dict[int, int] = {}  # of the newest definitions that anybody here has gone by
+        self._lent: dict[int, Loan] = {}  # loans after which the sequence was neither refilled nor set
+        self._entries: dict[int, int] = {}  # log index of the newest definition seen, by sequence
         self._followed = 0
         self._fetching = trio.Lock()
-        self._coming: dict[int, bytes] = {}  # what `look_ahead` has proposed, by the sequence
-        self._fetched: dict[int, tuple[int, float]] = {}  # how many the last time, and when that was
+        self._coming: dict[int, bytes] = {}  # pending proposals of `look_ahead`, by sequence
+        self._fetched: dict[int, tuple[int, float]] = {}  # size and time of the last batch
 
     def take(self, sequence: int, entry: int = 0) -> Taken:
-        """The next one, for somebody whose definition of it is from this entry. Raises NoValueLeft."""
+        """Draw the next cached value, or raise `NoValueLeft`. `entry` is the log index of the caller's definition."""
         self._follow(sequence, entry)
         try:
             values = self._values[sequence]
             return sequence, values.popleft(), values
-        except LookupError:  # to look first would not do: statements in threads take them, too
+        except LookupError:  # checking first would race with statements in other threads
             raise NoValueLeft(sequence) from None
 
     def is_void(self, taken: Taken, newest: Catalog) -> bool:
-        """Whether its sequence was moved since it was fetched."""
+        """Return whether a drawn value is invalid, because its sequence was repositioned after it was reserved."""
         sequence, _, values = taken
         self._follow(sequence, newest.entry_of(sequence))
         return self._values.get(sequence) is not values
 
     def follow_all(self, newest: Catalog) -> None:
-        """Forget the values of all that were moved, for somebody who goes by an older catalog."""
+        """Discard the cached values of all repositioned sequences, on behalf of a transaction with an older catalog."""
         if newest.version > self._followed:
             self._followed = newest.version
             for sequence in list(self._values):
@@ -104,7 +107,7 @@ class SequenceValues:
             self._entries[sequence] = entry
 
     async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
-        """The next ones after `fetch`: the more, the more the statement has taken."""
+        """Reserve values and lend them to the worker. The loan grows with the number that the statement has used."""
         await self.fetch(sequence, catalog, taken)
         values, lent = self._values.get(sequence, deque()), []
         there = len(values)
@@ -115,24 +118,24 @@ class SequenceValues:
         return loan
 
     def take_back(self, loan: Loan, count: int) -> None:
-        """So many of them were not needed. They stay unused if later ones may have been taken by now."""
+        """Take back a loan's last `count` values, unless later values may have been drawn meanwhile."""
         if self._lent.get(loan.sequence) is loan:
             del self._lent[loan.sequence]
             if count and len(values := self._values.setdefault(loan.sequence, deque())) == loan.behind:
                 values.extendleft(reversed(loan.values[-count:]))
 
     def forget(self, sequence: int) -> None:
-        """`setval` was called, or it is gone."""
+        """Discard the cached values of a sequence that was repositioned or dropped."""
         self._values.pop(sequence, None)
         self._fetched.pop(sequence, None)
         self._lent.pop(sequence, None)
-        self._coming.pop(sequence, None)  # maybe of before
+        self._coming.pop(sequence, None)  # a pending reservation may predate the change
 
     async def set(self, wanted: SetSequence, newest: Callable[[], Catalog]) -> None:
-        """`setval`: for everybody, and at once.
+        """Commit a `setval` through Raft immediately, outside any transaction.
 
         Raises:
-            SqlError: 40001, it is gone, or others have kept changing it.
+            SqlError: 40001 if the sequence was dropped, or keeps being changed concurrently.
         """
         oid, deadline = wanted.sequence, trio.current_time() + FETCH_S
         stands = SequenceAt(oid, wanted.value, wanted.is_called)
@@ -150,7 +153,7 @@ class SequenceValues:
         raise SqlError("40001", "could not serialize access due to concurrent update")
 
     def add(self, sequence: int, values: Iterable[int]) -> None:
-        """These can be taken, too."""
+        """Append reserved values to a sequence's cache."""
         self._lent.pop(sequence, None)
         self._values.setdefault(sequence, deque()).extend(values)
 
@@ -165,7 +168,7 @@ class SequenceValues:
         return count
 
     def look_ahead(self, sequence: int, catalog: Catalog) -> None:
-        """A value was taken: have more of them before there is none left. Nobody waits for them."""
+        """Reserve the next batch in the background if the sequence's cached values are running low."""
         count, _ = self._fetched.get(sequence, (0, 0.0))
         is_short = len(self._values.get(sequence, ())) < count // AHEAD and sequence not in self._coming
         if is_short and self._entries.get(sequence, 0) == catalog.entry_of(sequence):
@@ -178,23 +181,26 @@ class SequenceValues:
         if self._coming.get(sequence) is not entry:
             return
         del self._coming[sequence]
-        if isinstance(told, str):  # else whoever finds none left asks again, and hears why
+        if isinstance(told, str):  # after a failure, the statement that runs out retries and gets the error
             self._add_reserved(sequence, catalog, told)
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
-        """Have more than the statement had taken before it ran out; the catalog is the newest."""
+        """Reserve values unless more than `taken` are cached. `catalog` must be the latest.
+
+        `taken` is the number of values that the statement had drawn when it ran out.
+        """
         async with self._fetching:
             self._follow(sequence, catalog.entry_of(sequence))
             if self._entries.get(sequence, 0) > catalog.entry_of(sequence) > 0:
-                return  # it is not any more: the caller comes again
+                return  # the catalog is outdated; the caller retries
             values = self._values.setdefault(sequence, deque())
-            if len(values) > taken:  # who was first has fetched for all
+            if len(values) > taken:  # another session has refilled the cache
                 return
             count = max(self._wanted_at_once(sequence), min(2 * taken, AT_ONCE_MAX))
             entry = SQL.encode(Reserve(sequence, count))
             with harmless("could not reserve more sequence values"):
                 answer = await self._access.propose(entry, deadline=trio.current_time() + FETCH_S)
-            if self._values.get(sequence) is values:  # else it was moved meanwhile
+            if self._values.get(sequence) is values:  # otherwise the sequence was repositioned meanwhile
                 self._add_reserved(sequence, catalog, answer)
 
     def _add_reserved(self, sequence: int, catalog: Catalog, answer: str) -> None:

@@ -1,4 +1,4 @@
-"""Rows that a statement has found are written for its transaction to see, with all that follows from it."""
+"""Apply a statement's changes to the transaction's overlay, with constraint checks and referential actions."""
 
 from __future__ import annotations
 
@@ -28,44 +28,44 @@ Row = tuple[Value, ...]
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Of a statement whose WITH changes rows: see `bind.together`."""
+    """One sub-statement of a statement with a data-modifying WITH; see `query.bind.together`."""
 
-    number: int  # by which the parts behind it ask for its rows; 0: it is the statement itself
+    number: int  # the id by which later parts read its rows; 0 for the main statement
     does: Written | WrittenChange
 
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """What a statement, or a part of one, does to a table."""
+    """The changes of a statement or sub-statement to one table, and the row locks that they need."""
 
     written: WrittenChange
     table: Table
     outcome: Outcome
-    numbers: set[int]  # of the rows that others may want as well
+    numbers: set[int]  # ids of the committed rows to lock
     strength: int  # of their locks
 
     @property
     def rows(self) -> Iterator[tuple[int, int, int]]:
-        """The table, the number and the stamp of each."""
+        """The table oid, row id and version stamp of each changed row."""
         return ((self.table.oid, row.number, row.stamp) for row in self.outcome.rows)
 
 
 def changed(written: WrittenChange, table: Table, outcome: Outcome, catalog: Catalog) -> Changed:
-    """The same with the numbers, which take their time if there are many."""
+    """Combine a statement's outcome with the row ids to lock. This is slow for many rows."""
     numbers = {row.number for row in outcome.rows if row.number > 0}
     return Changed(written, table, outcome, numbers, strength_of(written, table, catalog))
 
 
 class Settling:
-    """Carries out statements for one transaction.
+    """Executes a transaction's writes: computes the rows, stores them, checks constraints and runs cascades.
 
     Args:
-        connection: Of the session.
-        overlay: On the same.
-        catalog: As the transaction has it.
-        write: Has the transaction see changed rows.
-        timing: What SET CONSTRAINTS has said.
-        newest: The tables as they are by now, if the transaction sees them as they were.
+        connection: The session's connection.
+        overlay: The uncommitted changes on that connection.
+        catalog: The transaction's catalog.
+        write: Makes changed rows visible to the transaction.
+        timing: Its SET CONSTRAINTS state.
+        newest: Reads the latest committed state, if the transaction has a fixed snapshot.
     """
 
     def __init__(
@@ -86,11 +86,11 @@ class Settling:
 
     @property
     def keys(self) -> Keys:
-        """What others may have to wait for, besides rows."""
+        """The key values and rows to lock for the constraint checks, in addition to the changed rows."""
         return self.rules.keys
 
     def check_put_off(self) -> None:
-        """See `Rules.check_put_off`."""
+        """Run the recorded checks of constraints that are no longer deferred."""
         self.rules.check_put_off()
 
     def check_upserted(self, changes: Sequence[Changed]) -> None:
@@ -100,7 +100,7 @@ class Settling:
                 self.rules.check_unique(each.table, each.outcome.rows, None)
 
     def change(self, written: WrittenChange, inputs: Sequence[Value]) -> list[Changed]:
-        """One statement that changes rows: what follows from it, and last what it does itself."""
+        """Execute one INSERT, UPDATE or DELETE. Return the changes of its cascades, followed by its own."""
         found, before = self._find(written, inputs)
         if not written.concerns_others:
             self._write(found.table, found.outcome.rows, touched_by(written))
@@ -110,10 +110,12 @@ class Settling:
     def together(
         self, parts: Sequence[Part], inputs: Sequence[Value], returned: dict[int, Sequence[Row]]
     ) -> list[Changed]:
-        """All parts of a statement: each sees the tables as they were before it. What follows from them comes first.
+        """Execute a statement with a data-modifying WITH. Return the changes of its cascades, followed by its own.
+
+        Each part sees the tables as they were before the statement.
 
         Args:
-            returned: Is given the rows of each part, by its number.
+            returned: Receives the result rows of each part, by its number.
         """
         found = self.find_together(parts, inputs, returned)
         refuse_twice(found)
@@ -125,7 +127,7 @@ class Settling:
         """Find the rows of all parts in one snapshot, and write none."""
         before = self._overlay.version
         found = []
-        # A query that has not ended keeps SQLite at the state that it has read first.
+        # An open query pins SQLite's snapshot.
         snapshot = self._connection.sqlite.execute("SELECT 1 FROM store.changed UNION ALL SELECT 2")
         try:
             self._overlay.is_query_open = True
@@ -151,7 +153,7 @@ class Settling:
                 prefetch(self._connection, table, columns, values_in(table, columns, rows))
 
     def _find(self, written: WrittenChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
-        """Describe a statement's changes, as `show` does if ON CONFLICT already had to see its rows."""
+        """Compute a statement's changes. Also return the old values if ON CONFLICT has already written the rows."""
         table = self._catalog.table(written.table)
         before: dict[int, Row] = {}
 
@@ -167,7 +169,7 @@ class Settling:
         return found, before if written.conflict is not None and outcome.rows else None
 
     def show(self, change: Changed) -> dict[int, Row]:
-        """Write the rows; returns `Rules.keys_before`."""
+        """Write the rows to the overlay, and return their old values (`Rules.keys_before`)."""
         rows = change.outcome.rows
         before = self.rules.keys_before(change.table, rows) if changes_old(change.written) else {}
         self._write(change.table, rows, touched_by(change.written))
@@ -184,7 +186,7 @@ class Settling:
         return Cascades(self._connection, self._catalog, self._changing, self.rules, self._write)
 
     def _settle(self, changes: list[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
-        """See to the rules between rows, now that all are written; returns them behind what follows from them."""
+        """Enforce unique and foreign keys once all rows are written. Return the cascaded changes, then `changes`."""
         changes = self.check_keys(changes, before)
         if any(before):
             return [self._for_locking(each, {}) for each in self._follow(changes, before)] + changes
@@ -193,7 +195,7 @@ class Settling:
         return changes
 
     def _for_locking(self, change: Changed, before: dict[int, Row]) -> Changed:
-        """The same, with weaker locks if its keys are set to what they were, as by programs that set all columns."""
+        """Weaken a change's row locks if its keys kept their values, as when an ORM sets every column."""
         if change.strength != REMOVAL or not change.numbers:
             return change
         if before:
@@ -205,7 +207,7 @@ class Settling:
         return change
 
     def _follow(self, changes: Sequence[Changed], before: Sequence[dict[int, Row]]) -> list[Changed]:
-        """What rows refer to is looked for when all actions are done, which may change the statement's own rows."""
+        """Run the referential actions and then check foreign keys, because actions may change the statement's rows."""
         waves = [
             Wave(each.table, {row.number: row for row in each.outcome.rows}, keys)
             for each, keys in zip(changes, before, strict=True)
@@ -224,24 +226,24 @@ class Settling:
 
 
 def refuse_twice(changes: Sequence[Changed]) -> None:
-    """PostgreSQL carries out one of two changes of a row; which one depends on its plan."""
+    """Raise 0A000 if two parts of a statement change the same row. In PostgreSQL the plan decides which one wins."""
     rows = [row[:2] for each in changes if changes_old(each.written) for row in each.rows] if changes[1:] else []
     if len(set(rows)) < len(rows):
         raise unsupported("modifying the same row in two parts of a WITH statement")
 
 
 def changes_old(written: WrittenChange) -> bool:
-    """Whether it may change rows that were there."""
+    """Return whether a statement may update or delete existing rows."""
     return written.kind != "insert" or (written.conflict is not None and written.conflict.updates)
 
 
 def touched_by(written: WrittenChange) -> frozenset[int] | None:
-    """The columns that may be others than before; None: any."""
+    """Return the columns that an UPDATE sets, or None (any column) for other statements."""
     return written.changed if written.kind == "update" else None
 
 
 def strength_of(written: WrittenChange, table: Table, catalog: Catalog) -> int:
-    """Of the locks that a statement takes: who only refers to a row has nothing against it if the keys stay."""
+    """Return a write's row lock strength. An UPDATE that sets no key column does not block foreign key checks."""
     if written.kind != "update":
         return REMOVAL
     return REMOVAL if written.concerns_others and keyed_columns(table, catalog) & written.changed else NO_KEY_UPDATE

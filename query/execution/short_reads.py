@@ -1,10 +1,10 @@
-"""Queries that are over within some microseconds: found on the loop at once, for all sessions of a process.
+"""The fast path for queries that take microseconds, which run directly on the event loop.
 
-They have a connection of their own, with a large cache: a session's own one would have to read and to unseal each page
-for itself. What a session has changed, or defined for itself alone, is not seen here.
+All sessions of a process share one connection with a large page cache, so each page is read and decrypted only once.
+That connection sees no uncommitted changes or temporary objects.
 
-Which queries are short is asked of SQLite: each step of its program has to be short, whatever the rows are. So a sort
-is none, nor are most functions. How many steps there are is seen when time is up: such a query is not tried again.
+A query qualifies if every opcode of its SQLite program is quick for any data, which excludes sorts and most functions.
+A query that exceeds the time limit anyway is not tried here again.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ if TYPE_CHECKING:
     from query.execution.plans import Place
 
 ENDS_WITHIN_S = 0.001
-"""A short one takes a hundredth of that; others wait meanwhile."""
+"""The CPU time limit of a fast-path query, which blocks other sessions. A typical one needs a hundredth of this."""
 
 STEPS = 1000
-"""Of SQLite's program between two looks at the clock: some 50 µs."""
+"""SQLite instructions between two checks of the clock: about 50 µs."""
 
 NOT_SEEN = 0.0
 
@@ -55,13 +55,13 @@ SHORT_STEPS = """
     IdxLT IdxGE NullRow OpenEphemeral MakeRecord NewRowid Insert
     Concat
 """
-"""Of SQLite's programs. Source: sqlite.org/opcode.html."""
+"""The SQLite opcodes that the fast path allows. Source: sqlite.org/opcode.html."""
 
 _SHORT = frozenset(SHORT_STEPS.split())
 
 
 LIGHT = frozenset(("pg_unscaled", "pg_text_of"))
-"""Functions of ours by which numbers are read as they are stored: some microseconds each."""
+"""The functions that decode stored numerics, which take a few microseconds each."""
 
 QUICK = LIGHT | frozenset(
     (
@@ -72,49 +72,54 @@ QUICK = LIGHT | frozenset(
         *("pg_varchar", "pg_bpchar", "pg_bpchar_storable", "pg_numeric", "pg_scaled", "pg_key_of"),
     )
 )
-"""Others that changes are full of. What they are given has come in one packet, if it is a text."""
+"""The functions that the fast path allows: `LIGHT`, and cheap ones that are common in writes.
+
+Their text arguments are short, because they arrived in one packet.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ShortRead:
-    """A query that was understood, and for which catalog and place: elsewhere it may mean something else."""
+    """A fast-path query, with the catalog and session settings for which its plan is valid."""
 
     written: Written
     stored: Catalog
     place: Place
-    tables: frozenset[int]  # that it reads
+    tables: frozenset[int]  # the tables that it reads
 
 
 class ShortReads:
-    """Those of one process. Threads may ask for `stamp` and `row_with`; all else is for the loop.
+    """Runs fast-path queries and internal lookups on the latest committed state, for all sessions of a process.
+
+    Threads may call `stamp` and `row_with`; the other methods are for the event loop.
 
     Args:
-        access: To the node.
-        catalogs: That statements are understood by.
+        access: The interface to the node.
+        catalogs: The process's catalog reader.
     """
 
     def __init__(self, access: Access, catalogs: CatalogReader) -> None:
         self._access = access
         self._catalogs = catalogs
         self._connection: Connection | None = None
-        self._sqlite: apsw.Connection | None = None  # of that
-        self._aside: list[Connection] = []  # that no thread has at the moment
-        self._known: OrderedDict[str, bool] = OrderedDict()  # whether it is short, by SQLite's text
-        self._looked_at = -1  # the state of the tables that has the newest catalog
-        self._ends = NOT_SEEN  # the query at work, by the processor's time
+        self._sqlite: apsw.Connection | None = None  # that of `_connection`
+        self._aside: list[Connection] = []  # idle connections for threads
+        self._known: OrderedDict[str, bool] = OrderedDict()  # whether a query qualifies, by its SQLite text
+        self._looked_at = -1  # SQLite's data version when the catalog was last found current
+        self._ends = NOT_SEEN  # the running query's deadline, in CPU time
 
     def is_short(self, written: Written) -> bool:
-        """Whether `rows` may try it."""
+        """Return whether a query qualifies for the fast path."""
         known = self._known.get(written.text)
         if known is None:
-            self._ends = inf  # SQLite may have to read all definitions first
+            self._ends = inf  # SQLite may have to load the whole schema first
             connection = self._connected()
             connection.provide(written.functions, written.system)
             try:
                 steps = connection.sqlite.execute(f"EXPLAIN {written.text}", (None,) * written.inputs)
                 known = all(map(_is_short, steps))
             except (apsw.SQLError, UnicodeDecodeError):
-                known = False  # it is about a session's own tables; or has a constant of bytes, which is no text
+                known = False  # it uses a session's private tables, or a blob constant that is not UTF-8
             self._note(written.text, is_short=known)
         return known
 
@@ -130,16 +135,17 @@ class ShortReads:
         own: Sequence[Changed] = (),
         moment: Callable[[], Moment] | None = None,
     ) -> Sequence[Row] | None:
-        """All that was committed anywhere by now counts. None: it has to be executed in the usual way.
+        """Run a query as a linearizable read. Return None if it needs the general path.
 
         Args:
-            read: For the newest catalog that is known here. If it reads no tables, that is for the caller to mind.
-            inputs: Its parameters.
-            own: What the transaction has changed in its tables.
-            moment: For functions that are told of it.
+            read: A query planned for the newest known catalog. If it reads no tables, the caller must check that the
+                catalog is current.
+            inputs: The parameter values.
+            own: The transaction's uncommitted changes to the query's tables.
+            moment: Builds the statement context for functions that need it.
 
         Raises:
-            SqlError, NoValueLeft: By functions.
+            SqlError, NoValueLeft: From SQL functions.
         """
         written, sqlite, connection = read.written, self._sqlite, self._connection
         if sqlite is None or connection is None or (read.tables and not self._access.is_newest()):
@@ -155,35 +161,37 @@ class ShortReads:
         self._ends = NOT_SEEN
         try:
             found = sqlite.execute(text, inputs).fetchall()
-        except apsw.Error:  # whatever it is, there it is met again, and told; most often that it takes long
+        except apsw.Error:  # usually the time limit; the general path will report any other error
             self._note(text, is_short=False)
             return None
         if len(found) > ROWS_MAX:
             return None
-        # The catalog may be another one by now. Whoever stood still meanwhile has to ask the others.
+        # The catalog may have changed, and the read lease may have expired if this process was paused.
         is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
         return found if is_known and (not read.tables or self._access.is_newest()) else None
 
     def knows_catalog(self, read: ShortRead) -> bool:
-        """Whether it is still the present one here. Who has read no table has not looked at the file either, and SQLite
-        tells of changes only when it does."""
+        """Return whether the catalog of a query that just ran is still this node's current one.
+
+        A query without tables needs an explicit check, because SQLite notices changes only when it reads the file.
+        """
         return bool(read.tables) or (self._sqlite is not None and self._look_at(self._sqlite, read.stored))
 
     @property
     def known_catalog(self) -> Catalog | None:
-        """The newest one that a session has read. Threads may ask for it."""
+        """The newest catalog that any session has read. Safe to use from threads."""
         return self._catalogs.newest
 
     def newest_catalog(self) -> Catalog:
-        """As everybody sees it now."""
+        """Read this node's latest committed catalog, regardless of any session's snapshot."""
         self._ends = inf
         return self._catalogs.read(self._connected().sqlite)
 
     def stamp(self, table: int, row: int, known: int = 0) -> int | None:
-        """Of a row as everybody sees it now; None: it is gone, or its table is.
+        """Return a row's latest committed version stamp, or None if the row or its table is gone.
 
         Args:
-            known: The stamp that the transaction has read. It is returned for an unchanged row that only holders have.
+            known: The stamp that the transaction read. It is returned for an unchanged row stored only in shards.
         """
         return self._number(stamp_query(self._catalogs.newest, table), (row, known))
 
@@ -192,14 +200,14 @@ class ShortReads:
         return self.stamp(table, row, stamp) != stamp and self.row_with(table, match, key) is None
 
     def row_with(self, table: int, match: str, key: Sequence[Value]) -> int | None:
-        """The number of the row for which SQLite finds this to be true now; None: there is none.
+        """Return the id of a committed row that now satisfies the SQL condition `match`, or None.
 
-        Of a sharded table only buffered rows count. They include all that changed after the transaction began.
+        For a sharded table only buffered rows count. They include all that changed after the transaction began.
         """
         return self._number(f"SELECT _id FROM t{table} WHERE {match}", key)
 
     def numbers(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
-        """What a short query of ours finds now; nothing if its table is gone, or another one."""
+        """Run a short internal query on the latest state. Return no rows if its table was dropped or altered."""
         self._ends = inf
         try:
             return list(self._connected().sqlite.execute(text, inputs))
@@ -211,7 +219,10 @@ class ShortReads:
         return int(found[0][0]) if found and found[0][0] is not None else None
 
     def _numbers_aside(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
-        """`numbers` for a thread. On the loop's connection it would block others, or keep them on its snapshot."""
+        """Run an internal query from a thread, on a pooled connection.
+
+        On the event loop's connection it would block other queries, or pin them to its snapshot.
+        """
         try:
             connection = self._aside.pop()
         except IndexError:
@@ -224,7 +235,7 @@ class ShortReads:
         return found
 
     def _look_at(self, sqlite: apsw.Connection, stored: Catalog) -> bool:
-        """Whether the tables are in a state that has this catalog."""
+        """Return whether `stored` is still the database's catalog, and remember the data version if so."""
         self._ends = inf
         is_same = self._catalogs.read(sqlite) is stored
         self._looked_at = sqlite.data_version("store") if is_same else -1
@@ -234,17 +245,17 @@ class ShortReads:
         if self._connection is None:
             self._sqlite = self._access.connect()
             self._sqlite.pragma("cache_size", -(CACHE_BYTES // 1024), schema="store")
-            self._sqlite.pragma("temp_store", "memory")  # there is no time to fill it
+            self._sqlite.pragma("temp_store", "memory")  # the time limit keeps it small
             self._sqlite.set_progress_handler(self._is_over, STEPS)
             self._connection = Connection(self._sqlite)
         return self._connection
 
     def _is_over(self) -> bool:
-        """SQLite asks now and then whether to end the query.
+        """Return whether SQLite should abort the running query; this is the progress handler.
 
-        It counts the steps of all times that a statement was executed, so at first this one may have taken one of them.
-        What counts is the time of the processor: a busy machine has this process stand still anywhere, and a query that
-        was there at that moment would be taken for a long one by all who ask it later.
+        The clock starts at the first call, which may come after one instruction, because SQLite counts across
+        executions. The limit is in CPU time, so that a query descheduled on a busy machine is not marked as slow for
+        all later clients.
         """
         now = time.thread_time()
         if self._ends == NOT_SEEN:
@@ -254,7 +265,7 @@ class ShortReads:
 
 
 def _is_short(step: Sequence[Value]) -> bool:
-    """Whether a line of EXPLAIN tells of a short one; of a function it has the name, and how many arguments."""
+    """Return whether the fast path allows this EXPLAIN instruction. A function appears as `name(argument count)`."""
     if step[1] in ("Function", "PureFunc"):  # `rtrim`: a parameter that is compared with a char(n)
         return step[5] == "rtrim(1)" or str(step[5]).partition("(")[0] in QUICK
     return step[1] in _SHORT

@@ -1,4 +1,4 @@
-"""Rows as the details of errors show them."""
+"""Format rows and keys for the DETAIL field of errors."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from query.types import Value
 from query.values.codecs import codec_of
 
 SHOWN_MAX = 64
-"""Of a value's letters."""
+"""The most characters of a value that an error's detail shows."""
 
 
 def shown_value(column: Column, value: Value) -> str:
-    """A value that lies in this column, as its text."""
+    """Return the text form of a column's stored value."""
     if value is None:
         return "null"
     if types.enum_of(column.type):
@@ -29,7 +29,7 @@ def shown_value(column: Column, value: Value) -> str:
 
 
 def failing_row(table: Table, values: Sequence[Value]) -> str:
-    """What PostgreSQL says of a row that breaks a rule."""
+    """Return PostgreSQL's "Failing row contains" detail for a row that violates a constraint."""
     live = [column for column in table.columns if not column.dropped]
     texts = (shown_value(column, value) for column, value in zip(live, values, strict=True) if column.is_visible)
     cut = (text if len(text) <= SHOWN_MAX or text[0] == ENUM_MARK else f"{text[:SHOWN_MAX]}..." for text in texts)
@@ -37,6 +37,6 @@ def failing_row(table: Table, values: Sequence[Value]) -> str:
 
 
 def shown_key(columns: Sequence[Column], values: Sequence[Value]) -> str:
-    """`(a, b)=(1, 2)`"""
+    """Format a key as `(a, b)=(1, 2)`."""
     names = ", ".join(column.name for column in columns)
     return f"({names})=({', '.join(map(shown_value, columns, values))})"

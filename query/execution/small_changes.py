@@ -1,7 +1,7 @@
-"""Changes of a few rows that concern no others, with all that follows from their text worked out once.
+"""The fast path for simple writes of a few rows, with everything that depends only on the statement precomputed.
 
-Most statements that change something are such ones, and come again and again. What they find is read as short queries
-are (`execution.short_reads`); what is left to do for each is here.
+Most writes are of this kind, and are repeated often. `query.execution.short_reads` computes their rows, and this module
+checks and converts them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from query.prepared import Row
 
 
 class SmallChange:
-    """One of them, for one catalog and place."""
+    """A write prepared for the fast path, valid for one catalog and one set of session settings."""
 
     __slots__ = (
         "_checked",
@@ -40,16 +40,16 @@ class SmallChange:
         self.read = read
         self.table = table = read.stored.table(written.table)
         self.concerns_others = written.concerns_others
-        """What is not left to the store, if other statements of the transaction follow."""
+        """Whether the write needs unique or foreign key checks now, if more statements of the transaction follow."""
         self.is_plain = is_plain(written, table, read.stored)
-        """All of it can be left to the store."""
+        """Whether the checks at commit time suffice for all its unique and foreign keys."""
         self.scope = () if read.tables else scope_of(written, table, read.stored)
         self.strength = strength_of(written, table, read.stored)
         self.parents = parents_of(written, table)
         self.freed_key = next(iter(unique_keys(table, read.stored)), 0) if written.kind == "delete" else 0
-        """See `Rules.note_removal`; 0: none."""
+        """The unique key on which a DELETE takes a dummy lock, or 0; see `Rules.note_removal`."""
         self.touched = written.changed if written.kind == "update" else None
-        """The columns that may be others than before; None: any."""
+        """The columns that may change; None for any."""
         self._is_delete = written.kind == "delete"
         self._end = 2 + len(written.columns)
         self._checked = bool(written.checks)
@@ -57,10 +57,10 @@ class SmallChange:
         self._required = [2 + place for place, column in enumerate(live) if column.not_null]
 
     def rows(self, found: Sequence[Row], new_row: Callable[[], int]) -> list[ChangedRow] | None:
-        """What becomes of what was found; None: a rule is broken.
+        """Convert the query's output to changed rows. Return None if one violates NOT NULL or CHECK.
 
         Args:
-            new_row: Gives the number of a row that is new.
+            new_row: Allocates the id of an inserted row.
         """
         rows = []
         for row in found:
@@ -79,11 +79,11 @@ class SmallChange:
 
 
 def small_change(written: WrittenChange, read: ShortRead, reads: ShortReads) -> SmallChange | None:
-    """A change, if it is one; None: it may take long, or there is more to it.
+    """Prepare a write for the fast path. Return None if it may be slow or uses a feature that the path lacks.
 
     Args:
-        read: How its rows are found, by `as_query`.
-        reads: Know what is short.
+        read: The query that computes its rows, from `as_query`.
+        reads: Decides whether that query qualifies.
     """
     if written.conflict is not None or written.is_joined or written.returning or not reads.is_short(read.written):
         return None
@@ -91,5 +91,5 @@ def small_change(written: WrittenChange, read: ShortRead, reads: ShortReads) -> 
 
 
 def as_query(written: WrittenChange) -> Written:
-    """What finds the rows of a change."""
+    """Return the query that computes a write's rows."""
     return Written(written.text, written.functions, written.inputs, written.system)

@@ -1,4 +1,4 @@
-"""What SQLite refuses by itself, in PostgreSQL's terms."""
+"""Translate SQLite's errors to PostgreSQL's."""
 
 from __future__ import annotations
 
@@ -22,17 +22,18 @@ REFUSALS = (
     ("integer overflow", "22003", "bigint out of range"),
     ("string or blob too big", "54000", "invalid memory alloc request size"),
 )
-"""How SQLite's words begin, and what PostgreSQL says."""
+"""A fragment of SQLite's message, with the corresponding SQLSTATE and message of PostgreSQL."""
 
 TOO_DEEP = ("Expression tree is too large", "parser stack overflow", "too many terms in compound SELECT")
 TOO_MANY_PARAMETERS = ("variable number must be between", "too many SQL variables")
 
 
 def translated(job: Callable[[], T]) -> T:
-    """What a job gives that executes statements.
+    """Run a job and return its result, converting SQLite's errors to `SqlError`.
 
     Raises:
-        SqlError: 0A000, the statement cannot be had in SQLite's language: a recursive query within another one …
+        SqlError: The matching PostgreSQL error, or 0A000 if SQLite cannot run the statement, as with nested recursive
+            queries.
     """
     try:
         return job()

@@ -1,4 +1,4 @@
-"""System tables as SQLite has them: virtual ones, whose rows are computed while it looks at them.
+"""Expose system catalogs as SQLite virtual tables, whose rows are computed during the scan.
 
 Source: https://www.sqlite.org/vtab.html
 """
@@ -19,15 +19,15 @@ from query.types import Value
 
 ALL_ROWS = 10_000
 FEW_ROWS = 10
-"""What SQLite is told to expect, so that it looks things up where it can. The truth would cost what it is to save."""
+"""Fixed row estimates that make SQLite prefer lookups to scans. Real counts would cost as much as a scan."""
 
 
 class SystemTable:
-    """One of them, for one connection: what SQLite knows as module and table.
+    """One system table on one connection. It acts as both SQLite's virtual table module and the table.
 
     Args:
-        name: With its schema.
-        moment: Tells of the statement that is executed.
+        name: The schema-qualified name.
+        moment: Returns the current statement's context.
     """
 
     def __init__(self, name: str, moment: Callable[[], Moment]) -> None:
@@ -48,7 +48,7 @@ class SystemTable:
     # --- the table --------------------------------------------------------------------------------------------
 
     def BestIndexObject(self, index: apsw.IndexInfo) -> bool:  # noqa: N802
-        """A number that is looked for in a column that has a way to be looked up is all that helps."""
+        """Choose an equality lookup on an integer column that supports one, or else a full scan."""
         index.estimatedCost, index.estimatedRows, index.idxNum = ALL_ROWS, ALL_ROWS, -1
         for place in range(index.nConstraint):
             column = index.get_aConstraint_iColumn(place)
@@ -63,10 +63,10 @@ class SystemTable:
         return Cursor(self)
 
     def Disconnect(self) -> None:  # noqa: N802
-        """There is nothing to let go of."""
+        """Do nothing: the table holds no resources."""
 
     def found(self, column: int, wanted: Sequence[Value]) -> Iterator[Record]:
-        """The rows, or those that have a number in a column."""
+        """Return the rows whose `column` equals the wanted integer, or all rows if `column` is negative."""
         seen = seen_at(self.moment())
         if column < 0:
             return iter(self.rows(seen))
@@ -75,7 +75,7 @@ class SystemTable:
 
 
 class Cursor:
-    """What reads it once, or once for each number that is looked up."""
+    """A virtual table cursor for one scan of a system table, or for a series of lookups."""
 
     __slots__ = ("_columns", "_record", "_rows", "_table")
 
@@ -109,6 +109,6 @@ class Cursor:
 
 
 def add_system_table(connection: apsw.Connection, called: str, table: SystemTable) -> None:
-    """Have SQLite know it by this name; nothing has to be created for it."""
-    module: Any = table  # apsw calls what is there, and has a class for each part only to describe it
+    """Register a system table as an eponymous virtual table, which needs no CREATE statement."""
+    module: Any = table  # apsw uses duck typing; its protocol classes are only documentation
     connection.create_module(called, module, use_bestindex_object=True, eponymous=True, eponymous_only=True)

@@ -1,4 +1,4 @@
-"""LOCK TABLE, and the lock that a change of rows takes of their table.
+"""Table-level locks: those of LOCK TABLE, and the implicit lock of a write.
 
 Source: PostgreSQL 15, section 13.3.1, "Table-Level Locks".
 """
@@ -16,10 +16,10 @@ MODES = (
 )  # fmt: skip
 
 WRITING = "row exclusive"
-"""What changes rows takes this by itself, where it matters: as long as somebody has locked a table."""
+"""The mode that writes take implicitly. They skip it while no transaction has locked a table explicitly."""
 
 PARSING, RETYPING = "access share", "access exclusive"
-"""Who is about to be told the types of its columns, and who changes them."""
+"""The modes for describing a table's column types to a client, and for changing those types."""
 
 AGAINST_WRITING = frozenset(MODES[4:])
 
@@ -33,35 +33,35 @@ EXCLUDED = {
     "exclusive": frozenset(MODES[1:]),
     "access exclusive": frozenset(MODES),
 }
-"""Of each mode those that nobody else may have meanwhile (table 13.2)."""
+"""The modes that conflict with each lock mode (table 13.2 of PostgreSQL's manual)."""
 
 
 def has_rows_of(holder: Holder, table: int) -> bool:
-    """Whether it has locked some, and not only refers to them: then whoever wants the whole table waits for it."""
+    """Return whether the holder has row locks stronger than KEY SHARE in the table, which can block a table lock."""
     return any(whose == table and strength > 0 for layer in holder.layers for whose, strength in list(layer))
 
 
 def _mark(table: int, mode: str) -> tuple[int, int]:
-    """Stands for a table's lock among a holder's rows, and so goes with the same savepoint as they do."""
+    """Return the key that records a table lock in a holder's lock layer, so that ROLLBACK TO releases it too."""
     return -table, MODES.index(mode)
 
 
 class TableLocks:
-    """Those of one process."""
+    """The table-level locks of one process."""
 
     def __init__(self) -> None:
         self._modes: dict[Holder, dict[int, set[str]]] = {}
         self.lockers: set[Holder] = set()
-        self._closing: dict[Holder, int] = {}  # who waits for the writers of which table
+        self._closing: dict[Holder, int] = {}  # the table whose writers each holder is waiting for
         self.are_elsewhere = False
-        """They are kept by another node."""
+        """Whether the lock manager is on another node."""
 
     def __bool__(self) -> bool:
-        """Whether somebody has said LOCK, or may have."""
+        """Return whether any transaction may hold or await an explicit table lock."""
         return bool(self.lockers or self._closing or self.are_elsewhere)
 
     def has(self, holder: Holder, table: int, mode: str) -> bool:
-        """Whether it has locked the table so."""
+        """Return whether the holder has locked the table in exactly this mode."""
         return mode in self._modes.get(holder, {}).get(table, ())
 
     def holders(self) -> list[Holder]:
@@ -75,22 +75,25 @@ class TableLocks:
         return held | {(table, WRITING) for table in written}
 
     def is_open(self, table: int) -> bool:
-        """Whether anybody may begin to change it."""
+        """Return whether a new writer could lock the table without waiting."""
         modes = (self._modes[each].get(table, ()) for each in self.lockers)
         return table not in self._closing.values() and all(map(AGAINST_WRITING.isdisjoint, modes))
 
     def intend(self, holder: Holder, keys: Iterable[int]) -> None:
-        """It is about to lock values of these: else a long statement that begins anew might meet a permit each time."""
+        """Take intention locks on these keys, which prevent new cached insert locks on them.
+
+        Otherwise a long statement might be blocked by a new cached lock on every restart.
+        """
         for key in keys:
             self.give(holder, key, WRITING)
 
     def are_intended(self, keys: Iterable[int]) -> bool:
-        """Whether a transaction that has not ended has said so of one of them."""
+        """Return whether an open transaction has an intention lock on one of these keys."""
         return any(key in modes for key in keys for modes in list(self._modes.values()))
 
     @contextmanager
     def closing(self, holder: Holder, table: int, writers: Iterable[Holder]) -> Iterator[None]:
-        """Within, all but these wait for the holder before they change the table: else its turn might never come."""
+        """Make new writers of the table queue behind the holder, so that it cannot starve. `writers` may continue."""
         for writer in writers:
             self._modes.setdefault(writer, {}).setdefault(table, set()).add(WRITING)
         self._closing[holder] = table
@@ -100,7 +103,7 @@ class TableLocks:
             del self._closing[holder]
 
     def take(self, holder: Holder, table: int, mode: str) -> Holder | None:
-        """Lock a table, or tell who has it in a mode that excludes this one."""
+        """Lock a table, or return the holder that blocks the request."""
         if mode in (WRITING, PARSING) and table not in self._modes.get(holder, ()) and not has_rows_of(holder, table):
             for other, closed in self._closing.items():
                 if closed == table and other is not holder and (mode == WRITING or other.refused == (table, RETYPING)):
@@ -111,20 +114,20 @@ class TableLocks:
         return who
 
     def against(self, holder: Holder, table: int, mode: str) -> Iterator[Holder]:
-        """All others who have the table in a mode that excludes this one."""
-        for other, tables in list(self._modes.items()):  # a statement's thread may ask while the loop adds one
+        """Yield the other holders whose locks on the table conflict with this mode."""
+        for other, tables in list(self._modes.items()):  # a copy: the event loop may add one while a thread is here
             if other is not holder and not EXCLUDED[mode].isdisjoint(tables.get(table, ())):
                 yield other
 
     def give(self, holder: Holder, table: int, mode: str) -> None:
-        """It has the table, whoever else has."""
+        """Record a table lock without checking for conflicts."""
         self._modes.setdefault(holder, {}).setdefault(table, set()).add(mode)
         if mode != WRITING:
             self.lockers.add(holder)
             holder.layers[-1][_mark(table, mode)] = set()
 
     def go_back(self, holder: Holder) -> None:
-        """It has let go of the rows behind a savepoint; a writer it stays."""
+        """Release the table locks taken after the savepoint just rolled back to, except ROW EXCLUSIVE."""
         if holder in self.lockers:
             marks, tables = {mark for layer in holder.layers for mark in layer}, self._modes[holder]
             for table, modes in list(tables.items()):
@@ -135,7 +138,7 @@ class TableLocks:
                 self.lockers.discard(holder)
 
     def release(self, holder: Holder) -> None:
-        """Its transaction has ended."""
+        """Release all table locks of a transaction that has ended."""
         if holder in self._modes:
             del self._modes[holder]
             self.lockers.discard(holder)

@@ -1,4 +1,4 @@
-"""A statement takes the locks of what it has found: in this process, or at the keeper, all with one question."""
+"""Acquire the locks for a statement's rows: locally, or in one request to the remote lock manager."""
 
 from __future__ import annotations
 
@@ -26,13 +26,16 @@ if TYPE_CHECKING:
 async def take_changed(
     transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races, *, is_last: bool
 ) -> Holder | None:
-    """Lock what a statement changes. Returns whom it waits for before it begins anew; its own holder: nobody."""
+    """Lock the rows and key values that a statement changes.
+
+    Return None on success, a holder to wait for before restarting, or the transaction's own holder to restart now.
+    """
     locks, holder = transaction.tools.locks, transaction.holder
     if not is_last and KEY_SHARE in keys:
         transaction.locked.rely(transaction.tools.connection.sqlite)
     if locks.keeper is not None or transaction.locked.wanted:
         if is_last and _is_permitted(transaction, found):
-            transaction.timing.referring.clear()  # under a permit nothing may wait
+            transaction.timing.referring.clear()  # nothing may wait under a cached insert lock
             return None
         if keys or races.asked_for:
             _give_back_unwanted(transaction, found, keys, races)
@@ -44,7 +47,7 @@ async def take_changed(
     other = None if transaction.keep_locked() else holder
     for parent in transaction.locked.parents:
         other = other or locks.take_table(holder, parent, WRITING)
-    for each in found if locks.tables else ():  # by a cascade, or locked since
+    for each in found if locks.tables else ():  # tables reached by a cascade, or locked since the statement began
         other = other or locks.take_table(holder, each.table.oid, WRITING)
     for each in found:
         if other is None and each.numbers:
@@ -57,8 +60,11 @@ async def take_changed(
 
 
 async def is_late(transaction: Transaction, found: Sequence[Changed], races: Races) -> bool:
-    """Whether others were quicker than `take_changed`, and the statement begins anew. An upsert does so without the
-    keys that it has just taken here: it may have to wait for who has the row, and wants the key next."""
+    """Return whether the statement must restart, because its rows or keys changed before it locked them.
+
+    An upsert first releases its new key locks: it may have to wait for a transaction that has the row and needs the key
+    next.
+    """
     is_lost = await races.is_lost(found)
     if races.layer_of_keys is None:
         return is_lost
@@ -69,13 +75,13 @@ async def is_late(transaction: Transaction, found: Sequence[Changed], races: Rac
 
 
 def _new_layer(transaction: Transaction) -> int:
-    """What it gets from now on is a layer of its own, until the next statement that wants one."""
+    """Start a lock layer that can be released separately, merging earlier ones down to the last savepoint."""
     transaction.holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
     return transaction.holder.save()
 
 
 def _is_permitted(transaction: Transaction, found: Sequence[Changed]) -> bool:
-    """Whether it only inserts a few rows, and this node has the permit for that."""
+    """Return whether the statement only inserts a few rows, and this node's cached insert lock covers them."""
     keeper, stored = transaction.tools.locks.keeper, transaction.stored
     if keeper is None or len(found) != 1 or transaction.locked.wanted:
         return False
@@ -87,11 +93,13 @@ def _is_permitted(transaction: Transaction, found: Sequence[Changed]) -> bool:
 
 
 def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys: Keys, races: Races) -> None:
-    """An upsert that has waited for a key finds the row then. With the key it must not wait for who has that row, and
-    wants the key next.
+    """Release the previous attempt's locks if a restarted statement needs different ones.
 
-    What might be something else each time is kept, or the statement would never have its turn: many rows, and rows
-    whose keys are drawn by chance.
+    An upsert that waited for a key then finds the row. Keeping the key could deadlock with a transaction that has the
+    row and needs the key next.
+
+    Locks that might differ on every attempt are kept, or the statement would starve: those on many rows, and on rows
+    with random keys.
     """
     rows = [each.numbers for each in found]
     wanted = rows, [len(values) if any(rows) else values for each in keys.values() for values in each.values()]
@@ -103,13 +111,13 @@ def _give_back_unwanted(transaction: Transaction, found: Sequence[Changed], keys
 
 
 def give_back_keys(transaction: Transaction, races: Races) -> None:
-    """A statement that has got keys from the keeper will want others: it lets go of them, and of its rows."""
+    """Release the key and row locks that a statement got from the remote lock manager, before it restarts."""
     if races.asked_for:
         transaction.tools.locks.release(transaction.holder, kept=len(transaction.holder.layers) - 1)
 
 
 async def take_read(transaction: Transaction) -> bool:
-    """Keep what FOR UPDATE, or its like, has found; False: the query has to begin anew."""
+    """Finish locking the rows of a FOR UPDATE or FOR SHARE query. Return False if the query must restart."""
     if transaction.locked.wanted and (await _ask(transaction, (), {}, is_last=False)).is_anew:
         return False
     locks = transaction.tools.locks
@@ -120,7 +128,7 @@ async def take_read(transaction: Transaction) -> bool:
 
 
 async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool:
-    """Lock rows that a rule goes by; False: it has waited instead, or as well."""
+    """Lock rows that a constraint check depends on. Return False after a wait, when they may not be locked yet."""
     tools, holder = transaction.tools, transaction.holder
     if tools.locks.keeper is not None:
         wants = [want for table, numbers in rows.items() for want in rows_wanted(table, strength, numbers)]
@@ -131,8 +139,10 @@ async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool
 
 
 async def take_referred(transaction: Transaction) -> None:
-    """Lock the rows that deferred references go to. Not before the end: two that have each inserted a child can still
-    lock its parent, one after the other. Raises as `Parents.find`."""
+    """Lock the rows that deferred foreign keys reference. Raises as `Parents.find`.
+
+    This happens only at commit, so that two transactions that each inserted a child can still lock the parent in turn.
+    """
     if not transaction.timing.referring:
         return
     parents = Parents(transaction)
@@ -150,7 +160,7 @@ async def take_referred(transaction: Transaction) -> None:
 
 
 async def _find_parents(transaction: Transaction, parents: Parents) -> Rows:
-    """Other nodes are asked only if one is missing: it may have come since the last statement."""
+    """Find the referenced rows. If one is missing, retry after a read barrier, because it may be newly committed."""
     tools = transaction.tools
     find = partial(tools.runner.run_between, parents.find, is_long=not tools.overlay.has_few_rows)
     try:
@@ -168,10 +178,10 @@ async def _find_parents(transaction: Transaction, parents: Parents) -> Rows:
 
 
 async def wait_for(transaction: Transaction, other: Holder) -> None:
-    """Until it has let go of its rows: the statement begins anew then.
+    """Wait until another transaction releases its locks. The caller then restarts the statement.
 
     Raises:
-        SqlError: 40001, the other one has changed what this one must not see.
+        SqlError: 40001 if the other transaction committed changes that this one's snapshot must not see.
     """
     tools = transaction.tools
     await tools.runner.wait_lock(partial(tools.locks.wait, transaction.holder, other))
@@ -180,7 +190,7 @@ async def wait_for(transaction: Transaction, other: Holder) -> None:
 
 
 def _were_only_locked(transaction: Transaction) -> bool:
-    """Whether it has waited for a few rows which are as its snapshot has them, and to which others may refer."""
+    """Return whether the awaited rows are few, unchanged since the snapshot, and not wanted with `REMOVAL`."""
     tools, (rows, strength) = transaction.tools, transaction.holder.refused or (0, NO_LOCK)
     if isinstance(rows, int) or strength == REMOVAL or sum(map(len, rows.values())) > FEW_ROWS:
         return False
@@ -189,7 +199,7 @@ def _were_only_locked(transaction: Transaction) -> bool:
 
 
 async def take_table(transaction: Transaction, table: int, mode: str, *, wait: bool = True) -> None:
-    """LOCK TABLE. Raises 55P03 if somebody has it, and this one does not wait."""
+    """Acquire a table lock. Raises 55P03 if it is not available and `wait` is false."""
     locks, holder = transaction.tools.locks, transaction.holder
     while not locks.tables.has(holder, table, mode):
         if locks.keeper is not None and transaction.stored.find(table) is not None:
@@ -199,7 +209,7 @@ async def take_table(transaction: Transaction, table: int, mode: str, *, wait: b
         elif (other := locks.take_table(holder, table, mode)) is None:
             return
         elif wait or isinstance(other, Permit):
-            if not wait:  # for the permit alone, not in turn for the table
+            if not wait:  # wait only for the cached lock's recall, without queueing for the table
                 holder.refused = None
             await transaction.wait_for(other)
             continue
@@ -210,7 +220,7 @@ async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *
     tools, locked = transaction.tools, transaction.locked
     shared = [each for each in found if transaction.stored.find(each.table.oid) is not None]
     targets: set[int] = set()
-    if not shared:  # nobody else sees a new table, but what it refers to; and its commit has to know the tenure
+    if not shared:  # a new table is private, but the tables it references are not, and the commit needs the lock epoch
         targets = {key.target for each in found for key in each.table.foreign_keys} & transaction.stored.objects.keys()
         keys = {KEY_SHARE: {oid: rows for oid, rows in keys.get(KEY_SHARE, {}).items() if oid in targets}}
 
@@ -227,10 +237,10 @@ async def _ask(transaction: Transaction, found: Sequence[Changed], keys: Keys, *
     if KEY_SHARE in keys:
         rows += sum(map(len, keys[KEY_SHARE].values()))
     wants = wanted() if rows <= FEW_ROWS else await tools.runner.run(wanted, is_long=True)
-    if tools.locks.keeper is None:  # this node has come to lead meanwhile
+    if tools.locks.keeper is None:  # this node has become the leader meanwhile
         return Obtained(is_anew=True)
     obtained = await tools.locks.keeper.obtain(transaction.holder, wants, tools.runner, is_last=is_last)
-    transaction.check_plan()  # who had the table may have altered it
+    transaction.check_plan()  # the blocking transaction may have altered the table
     if (refused := obtained.refused) is not None:
         locked.pass_over(transaction.catalog.table(refused.oid), obtained.taken, refused.wait)
     return obtained

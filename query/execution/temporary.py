@@ -1,7 +1,7 @@
-"""What a session has made for itself, in the schema `pg_temp`: it ends with the session, and nobody else knows it.
+"""A session's temporary objects, in the schema `pg_temp`. They are private and end with the session.
 
-Its definitions lie here, and are laid over the catalog of the store. Its rows stay in the overlay when a transaction
-ends.
+Their definitions are kept here and merged into the committed catalog. Their rows stay in the overlay between
+transactions.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Temporary:
         return bool(self._objects)
 
     def over(self, stored: Catalog) -> Catalog:
-        """The catalog as this session sees it."""
+        """Return the committed catalog with this session's temporary objects added."""
         if not self._objects:
             return stored
         if self._over is None or self._over[0] is not stored:
@@ -40,7 +40,7 @@ class Temporary:
         return self._over[1]
 
     def has(self, oid: int, catalog: Catalog) -> bool:
-        """Whether an object of this catalog is temporary, or one that is gone was."""
+        """Return whether an object is temporary, or was before the transaction dropped it."""
         found = catalog.find(oid)
         match found:
             case None:
@@ -52,7 +52,7 @@ class Temporary:
         return catalog.schema_of(found).name == PG_TEMP
 
     def ends_with(self, table: int, on_commit: str) -> None:
-        """What becomes of a table, or its rows, when a transaction is committed."""
+        """Record a temporary table's ON COMMIT action."""
         self._on_commit[table] = on_commit
 
     def commit(
@@ -62,7 +62,7 @@ class Temporary:
         catalog: Catalog,
         overlay: Overlay,
     ) -> None:
-        """Keep what is temporary of a transaction, which ends with this catalog."""
+        """Keep a committed transaction's changes to temporary objects, and run the ON COMMIT actions."""
         self._keep({oid: now for oid, now in defined.items() if self.has(oid, catalog)})
         if self:
             for at in (each for oid, own in restarts.items() if self.has(oid, catalog) for each in own.stand()):
@@ -71,7 +71,7 @@ class Temporary:
                 overlay.empty(self.tables()[oid], None)
 
     def _keep(self, changes: Mapping[int, Object | None]) -> None:
-        """A transaction is committed that has changed these."""
+        """Apply committed DDL on temporary objects, and drop the ON COMMIT DROP tables."""
         self._over = None
         for oid, now in changes.items():
             if now is None:
@@ -84,7 +84,7 @@ class Temporary:
                 self._forget(oid)
 
     def _forget(self, relation: int) -> None:
-        """With all that depends on it, as by CASCADE."""
+        """Drop a temporary object and everything that depends on it, as CASCADE does."""
         self._objects.pop(relation, None)
         for oid in list(self._objects):
             match self._objects.get(oid):
@@ -98,7 +98,7 @@ class Temporary:
                     self._objects[oid] = _without(found, relation)
 
     def refuse_references(self, defined: Iterable[Object | None], catalog: Catalog) -> None:
-        """Raise 0A000 if one of these would keep rows that refer to those which a commit deletes."""
+        """Raise 0A000 if a table that keeps its rows references an ON COMMIT DELETE ROWS table."""
         emptied = {oid for oid, what in self._on_commit.items() if what != ON_COMMIT_DROP}
         for table in (each for each in defined if isinstance(each, Table) and each.oid not in emptied):
             for key in (key for key in table.foreign_keys if key.target in emptied):
@@ -107,16 +107,16 @@ class Temporary:
                 raise SqlError("0A000", "unsupported ON COMMIT and foreign key combination", detail=detail)
 
     def tables(self) -> dict[int, Table]:
-        """By number."""
+        """Return the temporary tables by oid."""
         return {oid: found for oid, found in self._objects.items() if isinstance(found, Table)}
 
     def emptied(self) -> list[int]:
-        """The tables that lose their rows at each commit."""
+        """Return the oids of the ON COMMIT DELETE ROWS tables."""
         return list(self._on_commit)
 
 
 def _without(table: Table, gone: int) -> Table:
-    """Without foreign keys to a table, and defaults from a sequence."""
+    """Return the table without the foreign keys and defaults that use a dropped table or sequence."""
     columns = (replace(each, default="") if f"'{gone}'::regclass" in each.default else each for each in table.columns)
     keys = (key for key in table.foreign_keys if key.target != gone)
     return replace(table, columns=tuple(columns), foreign_keys=tuple(keys))

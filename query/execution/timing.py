@@ -1,4 +1,4 @@
-"""SET CONSTRAINTS: when those that can wait are looked at, in one transaction."""
+"""Track which constraints a transaction defers (SET CONSTRAINTS), and their pending checks."""
 
 from __future__ import annotations
 
@@ -13,38 +13,43 @@ from query.types import Value
 Reference = tuple[ForeignKey, tuple[Value, ...]]
 
 SavedTiming = tuple[bool | None, dict[int, bool]]
-"""What was set: for all, and for each."""
+"""The SET CONSTRAINTS state at a savepoint: the setting for ALL, and those of single constraints."""
 
 
 class Timing:
-    """As a transaction has set it; at its beginning as the constraints say themselves."""
+    """One transaction's deferred constraints and pending checks. Each constraint starts in its declared mode."""
 
     def __init__(self) -> None:
         self._all: bool | None = None
         self._each: dict[int, bool] = {}
         self.ahead: list[Reference] | None = None
-        """During a COPY, which is many statements here: what its rows refer to in their table, and may still come."""
+        """During a COPY, which runs as many INSERTs: references to rows of the same table that may still arrive."""
         self.put_off: dict[tuple[int, bool], dict[tuple[Value, ...], int]] = {}
-        """Keys that the store does not look at in the end: by constraint, and whether they went rather than came.
-        Each has the version of the overlay at which it was noted first; later ones lie behind."""
+        """Key values whose deferred checks the store cannot make, by constraint and whether they were removed.
+
+        Each value maps to the overlay version that first recorded it, in ascending order.
+        """
         self.referring: dict[int, int] = {}
-        """Foreign keys with new references that were deferred, with such a version: see `execution.parents`."""
+        """Deferred foreign keys with new references, and the overlay version of the first one.
+
+        See `query.execution.parents`.
+        """
         self.found_free: set[str] = set()
-        """Names of the unique keys that a statement with ON CONFLICT has looked at."""
+        """The names of the unique keys that an ON CONFLICT statement has checked."""
         self.read: set[int] = set()
-        """Tables that were read under SERIALIZABLE: a key that has come since was seen to be free."""
+        """The tables read under SERIALIZABLE, where a duplicate key committed after the snapshot gives 40001."""
 
     def save(self) -> SavedTiming:
-        """SAVEPOINT."""
+        """Return the SET CONSTRAINTS state, for a savepoint."""
         return self._all, dict(self._each)
 
     def roll_back_to(self, saved: SavedTiming, version: int) -> None:
-        """Be as it was then, when the overlay had this version."""
+        """Restore a savepoint's settings, and discard the checks recorded after its overlay version."""
         self._all, self._each = saved[0], dict(saved[1])
         self.undo(version)
 
     def undo(self, version: int) -> None:
-        """Forget what was put off behind this version of the overlay."""
+        """Discard the pending checks recorded after this overlay version."""
         for keys in self.put_off.values():
             while keys and next(reversed(keys.values())) > version:
                 keys.popitem()
@@ -52,22 +57,22 @@ class Timing:
             self.referring.popitem()
 
     def packed(self) -> bytes:
-        """What was put off, for another process that goes on with the transaction."""
+        """Serialize the pending checks for another process that continues the transaction."""
         packed: bytes = msgpack.packb((self.put_off, self.referring))
         return packed
 
     def take_over(self, packed: bytes) -> None:
-        """Go by what was `packed` there."""
+        """Restore the pending checks that `packed` serialized in another process."""
         self.put_off, self.referring = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def as_race(self, refusal: SqlError) -> SqlError:
-        """What to tell of a refused commit: if another node has taken such a key since, another try would see it."""
+        """Turn a commit's unique violation into 40001 if ON CONFLICT checked that key: a retry would see the row."""
         if refusal.sqlstate == "23505" and any(refusal.what.endswith(f'constraint "{n}"') for n in self.found_free):
             return SqlError("40001", "could not serialize access due to concurrent update")
         return refusal
 
     def is_deferred(self, constraint: Key | ForeignKey) -> bool:
-        """Whether the rows may break it until the transaction is committed."""
+        """Return whether the constraint's check is currently deferred until commit."""
         if not constraint.deferrable:
             return False
         others = constraint.deferred if self._all is None else self._all
@@ -75,13 +80,13 @@ class Timing:
 
     @property
     def said(self) -> tuple[tuple[int, bool], ...]:
-        """Constraints, and whether they are deferred, in an order in which to `set` them; 0: all."""
+        """The (oid, is deferred) pairs that reproduce this state when passed to `set` in order. Oid 0 means ALL."""
         return (*(() if self._all is None else [(0, self._all)]), *self._each.items())
 
     def set(self, constraints: Iterable[int] | None, *, deferred: bool) -> None:
-        """SET CONSTRAINTS, of these or (None) of all."""
+        """Apply SET CONSTRAINTS to these constraints, or to all for None."""
         if deferred:
-            self.found_free.clear()  # it may break them itself from now on
+            self.found_free.clear()  # from now on a duplicate may be the transaction's own
         if constraints is None:
             self._all = deferred
             self._each.clear()

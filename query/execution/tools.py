@@ -1,4 +1,4 @@
-"""What a session's transactions work with, and what they come back to."""
+"""The per-session resources that transactions use."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from query.execution.temporary import Temporary
 
 @dataclass(frozen=True, slots=True)
 class Tools:
-    """What all transactions of one session use."""
+    """The connection, lock table, runner and other resources that all transactions of one session use."""
 
     access: Access
     connection: Connection

@@ -1,7 +1,7 @@
-"""What one session does between BEGIN and COMMIT, or for one statement: reads, changes rows for itself, proposes them.
+"""A SQL transaction: its snapshot, uncommitted writes, savepoints and commit.
 
-See docs/design/sql.md. Where nothing else of the transaction follows, a statement's rows go straight into its
-entry; else they lie in the overlay, where later statements find them.
+If a statement is the whole transaction, its rows can go straight into the commit entry. Otherwise they are kept in the
+overlay, where later statements see them. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -54,13 +54,13 @@ SERIALIZABLE = "serializable"
 
 @dataclasses.dataclass(slots=True)
 class Transaction:
-    """One of them.
+    """One explicit or implicit transaction of a session.
 
     Args:
-        tools: Of its session.
-        catalog: As the store has it; the transaction's own once it has changed it.
-        isolation: PostgreSQL's name of it.
-        is_read_only: It may change nothing.
+        tools: The session's resources.
+        catalog: The committed catalog. The attribute later includes the transaction's own DDL.
+        isolation: The isolation level, by PostgreSQL's name.
+        is_read_only: Whether writes are forbidden.
     """
 
     tools: Tools
@@ -68,24 +68,26 @@ class Transaction:
     isolation: str = READ_COMMITTED
     is_read_only: bool = False
     has_begun: bool = False
-    """It has seen something."""
+    """Whether a statement has run, after which the isolation level is fixed."""
     locked: LockedRows = field(init=False)
-    """By FOR UPDATE and its like."""
+    """The rows locked with FOR UPDATE, FOR SHARE and their variants."""
     registration: Registration = field(init=False)
-    """Begins with its snapshot, or else before it first writes or locks a table that involves sharded ones."""
+    """Registers the transaction as a user of sharded tables: with its snapshot, or before it first writes or locks a
+    table that involves them.
+    """
     has_snapshot: bool = False
-    """It goes on seeing the tables as they were then."""
+    """Whether the transaction reads from a fixed snapshot, taken at its first statement."""
     stored: Catalog = field(init=False)
     """The catalog without this transaction's changes."""
     granted: Catalog | None = None
-    """What privileges go by, if others have defined something since the snapshot."""
+    """The latest catalog, for privilege checks, if DDL was committed after the snapshot."""
     savepoints: list[Savepoint] = field(default_factory=list)
     taken: list[Taken] = field(default_factory=list)
-    """Values of sequences that the statement under way has taken."""
+    """The sequence values that the current statement has drawn."""
     restarts: dict[int, OwnSequences] = field(default_factory=dict)
-    """Sequences that have begun anew; for others they do once the transaction is committed."""
+    """The sequences that this transaction has restarted. Other sessions see the restart after the commit."""
     returned: dict[int, Several[Row]] = field(default_factory=dict)
-    """By the parts of the last statement whose WITH changes rows."""
+    """The result rows of each part of the last statement with a data-modifying WITH."""
     own: OwnSequences = field(default_factory=OwnSequences)
     timing: Timing = field(default_factory=Timing)
     _objects: dict[int, Object | None] = field(default_factory=dict)
@@ -93,7 +95,7 @@ class Transaction:
     _images: Images | None = None
     _reads: dict[int, int] = field(default_factory=dict)
     holder: Holder = field(default_factory=Holder)
-    _version: int = 0  # of the overlay: there is something below it if the session has temporary tables
+    _version: int = 0  # the overlay's version at the start; earlier versions hold the rows of temporary tables
 
     def __post_init__(self) -> None:
         self.locked = LockedRows(self.tools.locks, self.holder, self.tools.short_reads)
@@ -105,10 +107,10 @@ class Transaction:
     # --- reading ----------------------------------------------------------------------------------------------
 
     def begin_statement(self, newest: Catalog) -> None:
-        """A statement follows: what it sees is what was committed by now, or when the first one began."""
+        """Start a statement. Above READ COMMITTED, the first one takes the transaction's snapshot."""
         self.has_begun = True
         self.taken.clear()
-        if self._direct is not None:  # it was thought to be the last one
+        if self._direct is not None:  # the previous statement was expected to be the last
             direct, self._direct = self._direct, None
             self.write(direct.table, direct.outcome.rows)
         if self.isolation != READ_COMMITTED and not self.has_snapshot:
@@ -116,16 +118,19 @@ class Transaction:
                 self.registration.begin()
             self.tools.connection.sqlite.execute("BEGIN")
             self.has_snapshot = True
-        if self.has_snapshot:  # sequences and privileges are no part of it
+        if self.has_snapshot:  # sequences and privileges ignore the snapshot
             self.tools.sequences.follow_all(now := self.tools.short_reads.newest_catalog())
             self.granted = None if now.version == newest.version else self._with_own(self.tools.temporary.over(now))
-            if newest.version == self.stored.version:  # an old one is read anew each time, and would seem another
+            if newest.version == self.stored.version:  # an old catalog is reread each time, as a different object
                 newest = self.stored
         self.know(newest)
 
     def know(self, newest: Catalog) -> None:
-        """Go by this catalog; what the transaction has defined is laid over it. Raises 40001 if others have changed
-        the same, or a table whose rows this one has changed."""
+        """Adopt a newer committed catalog, and reapply the transaction's own DDL to it.
+
+        Raises:
+            SqlError: 40001 if concurrent DDL changed the same objects, or a table that this transaction has written.
+        """
         self.tools.overlay.follow(newest)
         if newest is self.stored:
             return
@@ -145,8 +150,11 @@ class Transaction:
 
     @contextmanager
     def planned(self) -> Iterator[None]:
-        """What is found within goes by a plan. Raises OldPlan if the catalog is another one by then, for entries are
-        applied by another process at any moment; what was raised within may have been because of that."""
+        """Raise `OldPlan` after the block if DDL invalidated the statement's plan meanwhile.
+
+        The daemon may apply DDL at any time. `OldPlan` replaces any error from the block, which the DDL may have
+        caused.
+        """
         error: SqlError | None = None
         try:
             yield
@@ -155,7 +163,11 @@ class Transaction:
         self.check_plan(error)
 
     def check_plan(self, error: SqlError | None = None, *, is_strict: bool = False) -> None:
-        """See `planned`. `is_strict`: the catalog may have been old when the statement began, so any DDL counts."""
+        """Raise `OldPlan` if DDL has invalidated the statement's plan, or else `error` if there is one.
+
+        Args:
+            is_strict: The catalog may have been stale when the statement began, so any DDL counts.
+        """
         row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
         if row is None or (row[0] != self.stored.version and self._is_outdated(is_strict=is_strict)):
             raise OldPlan from error
@@ -163,27 +175,27 @@ class Transaction:
             raise error
 
     def _is_outdated(self, *, is_strict: bool) -> bool:
-        """Somebody's `setval` concerns only those who have taken values of that sequence."""
+        """Return whether catalog changes affect the statement. A `setval` does only if it drew from that sequence."""
         newest = self.tools.short_reads.newest_catalog()
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
         is_old = not newest.plans_as(self.stored) if is_strict else is_affected(self.holder.needs, self.stored, newest)
         return is_old or any(self.tools.sequences.is_void(each, newest) for each in shared)
 
     def note_read(self, plan: Plan, *, has_failed: bool = False) -> None:
-        """This is executed: SERIALIZABLE means that nobody changes meanwhile what it reads."""
+        """Record the relations that a plan uses. Under SERIALIZABLE, those it reads must be unchanged at commit."""
         self.holder.needs |= plan.privileges
         if self.isolation == SERIALIZABLE:
             self.lock([*plan.relations_read, *read_by_rules(plan, self.catalog, has_failed=has_failed)])
             self.timing.read.update(plan.relations_read)
 
     def lock(self, tables: Several[int]) -> None:
-        """The transaction can only be committed if nobody else changes these from now on."""
+        """Add tables to the read set: the commit fails if another transaction changes them from now on."""
         for oid in tables:
             if oid not in self._reads and isinstance(self.stored.find(oid), Table):
                 self._reads[oid] = self.tools.connection.changed_by(oid)
 
     def lock_row(self, table: int, row: int, stamp: int, strength: int, wait: str) -> bool:
-        """See `LockedRows.take`; nobody else has rows that are new, or the session's own."""
+        """Lock a row for FOR UPDATE or FOR SHARE; see `LockedRows.take`. New and temporary rows need no lock."""
         if row < 0 or self.is_temporary(table):
             return True
         if self.is_read_only:
@@ -194,22 +206,22 @@ class Transaction:
         return self.locked.take(self.catalog.table(table), row, stamp, strength, wait)
 
     def keep_locked(self) -> bool:
-        """The statement has found all its rows; see `LockedRows.keep`."""
+        """Record the rows that the statement has locked. Return False if it must restart; see `LockedRows.keep`."""
         return self.locked.keep(self.tools.connection.sqlite, self.stored, is_snapshot=self.has_snapshot)
 
     async def wait_for(self, other: Holder) -> None:
-        """See `taking.wait_for`."""
+        """Wait until another transaction releases its locks; see `query.execution.taking.wait_for`."""
         await wait_for(self, other)
 
     async def take_rows(self, rows: Rows, strength: int) -> bool:
-        """See `taking.take_rows`."""
+        """Lock rows for a constraint check; see `query.execution.taking.take_rows`."""
         return await take_rows(self, rows, strength)
 
     async def _let_refer(self, parents: Scope) -> bool:
         return self.tools.locks.let_refer(self.holder, parents)
 
     def let_go(self) -> None:
-        """It has failed: nobody has to wait for what can only be rolled back."""
+        """Release the locks taken since the last savepoint after an error, because that work cannot commit."""
         if not self.savepoints:
             self.registration.end()
         self.tools.locks.release(self.holder, kept=self.savepoints[-1].locks if self.savepoints else None)
@@ -217,7 +229,7 @@ class Transaction:
     # --- sequences --------------------------------------------------------------------------------------------
 
     def give_back(self) -> int:
-        """The statement begins anew, and takes the same values again; returns how many."""
+        """Put back the statement's sequence values, so that its restart draws them again. Return their number."""
         if (routines := self.tools.connection.routines) is not None:
             routines.restart()
         taken, self.taken = self.taken, []
@@ -226,18 +238,18 @@ class Transaction:
         return len(taken)
 
     async def fetch_values(self, sequence: int, taken: int) -> None:
-        """Have more values of a sequence than the statement had taken when it ran out of them."""
+        """Reserve more values of a sequence than the statement had drawn when it ran out."""
         await self.tools.sequences.fetch(sequence, self.tools.short_reads.newest_catalog(), taken)
 
     def restart(self, sequences: Several[tuple[int, int]]) -> None:
-        """Have these begin anew, with these values."""
+        """Restart sequences within this transaction, given (oid, start value) pairs."""
         for oid, value in sequences:
-            self.restarts[oid] = OwnSequences()  # a savepoint keeps the one before
+            self.restarts[oid] = OwnSequences()  # a new object, because a savepoint may hold the old one
             self.restarts[oid].set(SetSequence(oid, value, is_called=False))
             self.define([(oid, self.catalog.find(oid))])  # see `execution.sequences`
 
     def own_sequences(self, sequence: int) -> OwnSequences | None:
-        """Who gives out its values, if not the ledger: this transaction, or the session."""
+        """Return the local allocator of a new, restarted or temporary sequence; None if values come through Raft."""
         if sequence in self.stored.objects or sequence in self.restarts:
             return self.restarts.get(sequence)
         return self.tools.temporary.sequences if self.is_temporary(sequence) else self.own
@@ -248,12 +260,12 @@ class Transaction:
     # --- changing rows ----------------------------------------------------------------------------------------
 
     async def change(self, written: WrittenChange, inputs: Several[Value], *, is_last: bool) -> Outcome:
-        """Carry out a statement that changes rows.
+        """Execute an INSERT, UPDATE or DELETE.
 
         Args:
-            written: The statement.
-            inputs: Its parameters.
-            is_last: The transaction ends behind it.
+            written: The translated statement.
+            inputs: The parameter values.
+            is_last: The transaction commits right after it.
         """
         table = self.catalog.table(written.table)
         is_stored = not self._objects and not self.is_temporary(table.oid) and self.registration.since is None
@@ -273,7 +285,7 @@ class Transaction:
         return found.outcome
 
     async def carry_out(self, plan: Plan, inputs: Several[Value], *, is_last: bool) -> tuple[int, Several[Row]]:
-        """How many rows a statement concerns that changes some, maybe within WITH, and those that it returns."""
+        """Execute a data-modifying plan, including WITH parts and triggers. Return its row count and result rows."""
         if plan.fires_triggers:
             from query.triggers.statement import run_with_triggers
 
@@ -290,14 +302,14 @@ class Transaction:
         return found[-1].outcome.count if plan.change else len(self.returned[0]), self.returned[0]
 
     def settling(self) -> Settling:
-        """Who carries out one of its statements."""
+        """Create the executor for one write of this transaction."""
         newest = self.tools.short_reads if self.has_snapshot else None
         return Settling(self.tools.connection, self.tools.overlay, self.catalog, self.write, self.timing, newest)
 
     async def _changed(
         self, changes: Several[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
     ) -> list[Changed]:
-        """What a job changes, when nobody else has the rows any more, however often it has to begin."""
+        """Run a write job and lock its rows, restarting it after each wait or race. Return its changes."""
         for written in changes:
             if self.is_read_only and not self.is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
@@ -341,7 +353,7 @@ class Transaction:
                 await self.wait_for(other)
 
     async def _are_old(self, found: Several[Changed], races: Races) -> bool:
-        if self.has_snapshot:  # it would find the same again
+        if self.has_snapshot:  # a restart would find the same rows
             self.locked.refuse_old(each for change in found for each in change.rows)
         return not self.has_snapshot and await is_late(self, found, races)
 
@@ -365,27 +377,27 @@ class Transaction:
         return self._images
 
     def _again(self, version: int) -> None:
-        """Be as before the statement, which begins anew."""
+        """Undo the statement's writes and put back its sequence values, before it restarts."""
         self.tools.overlay.undo(version)
         self.timing.undo(version)
         self.give_back()
 
     def write(self, table: Table, rows: Several[ChangedRow], touched: frozenset[int] | None = None) -> None:
-        """See `Overlay.write`."""
+        """Record changed rows so that the transaction's later statements see them; see `Overlay.write`."""
         if isinstance(table, ShardedTable):
             check_row_sizes(table, rows)
         stored = self.stored.find(table.oid)
         self.tools.overlay.write(table, stored if isinstance(stored, Table) else None, rows, touched)
 
     def empty(self, table: Table) -> None:
-        """TRUNCATE."""
+        """Truncate a table within this transaction."""
         stored = self.stored.find(table.oid)
         self.tools.overlay.empty(table, stored if isinstance(stored, Table) else None)
 
     # --- the catalog ------------------------------------------------------------------------------------------
 
     def define(self, changes: Several[tuple[int, Object | None]]) -> None:
-        """Have other definitions from now on."""
+        """Apply catalog changes within this transaction. None drops an object."""
         self.catalog = self.catalog.with_changes(changes)
         self.granted = self.granted and self.granted.with_changes(changes)
         self._objects.update(changes)
@@ -400,21 +412,21 @@ class Transaction:
     # --- savepoints and the end -------------------------------------------------------------------------------
 
     def save(self, name: str, parameters: Parameters) -> None:
-        """SAVEPOINT."""
+        """Create a savepoint."""
         version, objects, restarts = self.tools.overlay.version, dict(self._objects), dict(self.restarts)
         locks, reads, timing, locked = self.holder.save(), dict(self._reads), self.timing.save(), self.locked.save()
         made = Savepoint(name, version, locks, self.catalog, objects, restarts, parameters, reads, timing, locked)
         self.savepoints.append(made)
 
     def release(self, name: str) -> Parameters:
-        """RELEASE, with all behind it. Returns what was set then."""
+        """Release a savepoint and all later ones. Return the session parameters saved with it."""
         found = self.savepoints[place := place_of(name, self.savepoints)]
         del self.savepoints[place:]
         self.holder.forget(self.savepoints[-1].locks if self.savepoints else 0)
         return found.parameters
 
     def roll_back_to(self, name: str) -> Parameters:
-        """ROLLBACK TO: the savepoint itself stays. Returns what was set then."""
+        """Roll back to a savepoint, which stays defined. Return the session parameters saved with it."""
         place = place_of(name, self.savepoints)
         found = self.savepoints[place]
         del self.savepoints[place + 1 :]
@@ -422,7 +434,7 @@ class Transaction:
         self.timing.roll_back_to(found.timing, found.version)
         self.tools.locks.release(self.holder, kept=found.locks)
         self.locked.roll_back_to(found.locked)
-        if self.isolation != SERIALIZABLE:  # there what was read stays read
+        if self.isolation != SERIALIZABLE:  # under SERIALIZABLE, rolled-back reads still count
             self._reads = dict(found.reads)
         changed, self._objects, self.restarts = self._objects, dict(found.objects), dict(found.restarts)
         is_old = found.catalog.version != self.stored.version
@@ -431,7 +443,11 @@ class Transaction:
         return found.parameters
 
     async def commit(self) -> None:
-        """Have all of it agreed on, and see it. Raises 40001 if others were quicker, or a rule that is broken."""
+        """Commit through Raft and wait until the result is visible.
+
+        Raises:
+            SqlError: 40001 on a conflict, or a constraint violation.
+        """
         try:
             self.holder.has_committed = await commit_changes(self, self._objects, self._direct, self._reads)
             if self._objects or self.tools.temporary:
@@ -441,10 +457,10 @@ class Transaction:
             self.end()
 
     def end(self) -> None:
-        """Nothing of it is left here, but for what it has committed to the session's own tables."""
+        """Release the snapshot and locks, and clear the overlay except for the committed rows of temporary tables."""
         self.registration.end()
         if self.has_snapshot and self.tools.connection.sqlite.in_transaction:
-            self.tools.connection.sqlite.execute("COMMIT")  # of temporary tables alone
+            self.tools.connection.sqlite.execute("COMMIT")  # affects only SQLite's temporary tables
             self.has_snapshot = False
         self.tools.overlay.clear(self.tools.temporary.tables(), self._version)
         self.tools.locks.release(self.holder)

@@ -1,7 +1,7 @@
-"""Writes to a session's temporary tables, which are ended between two statements of SQLite, and never within one.
+"""Write to a session's temporary tables so that a cancel takes effect only between SQLite statements.
 
-If a write is interrupted, SQLite rolls back the whole transaction around it. That of a snapshot holds all that the
-session has changed since BEGIN; and what takes rows back has to be done even behind a cancelled statement.
+If a write is interrupted, SQLite rolls back its whole transaction, which under a snapshot holds all of the session's
+changes since BEGIN. Undoing rows must also work after a cancel.
 
 Source: SQLite, "Interrupt A Long-Running Query".
 """
@@ -19,21 +19,21 @@ SORT_KIB_MAX = 512 * 1024
 """SQLite sorts no more than this in memory."""
 
 ROWS_AT_ONCE = 32
-"""Between two looks at the clock."""
+"""Rows written between two checks of the deadline."""
 
 
 class WholeWrites:
-    """Those of one connection."""
+    """Executes writes on one SQLite connection with interrupts disabled."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self._sqlite = connection
 
     def run(self, statement: str, values: Sequence[Value] = ()) -> None:
-        """Execute it to its end."""
+        """Execute a statement without interruption."""
         self.run_all(statement, (values,))
 
     def run_sorting(self, statement: str) -> None:
-        """The same without spilling, because reaching the spill limit would also roll the transaction back."""
+        """Execute a statement without interruption or spilling: hitting the spill limit would also cause a rollback."""
         with interrupts.held():
             before = self._sqlite.pragma("cache_size")
             try:
@@ -43,12 +43,12 @@ class WholeWrites:
                 self._sqlite.pragma("cache_size", before)
 
     def run_all(self, statement: str, rows: Iterable[Sequence[Value]]) -> None:
-        """The same for each of these."""
+        """Execute a statement once for each row of parameters, without interruption."""
         with interrupts.held():
             self._sqlite.executemany(statement, rows)
 
     def run_in_time(self, statement: str, rows: Sequence[Sequence[Value]]) -> None:
-        """The same, but raises InterruptError and writes none of them if the job has to stop."""
+        """Execute a statement for each row. If the job must stop, raise InterruptError and write nothing."""
         if len(rows) < ROWS_AT_ONCE:
             self.run_all(statement, rows)
             return

@@ -1,5 +1,5 @@
-"""A client's session: statements in, rows and tags out (`query.backend.Session`).
+"""Client sessions, which take SQL statements and return rows and command tags (`query.backend.Session`).
 
-`session.SqlSession` prepares and executes them. What they are understood in, and the transaction that they belong to,
-are its `state.SessionState`; all else are functions on one of the two, by what they are about.
+`query.session.session.SqlSession` prepares and dispatches statements. `query.session.state.SessionState` holds the
+session's settings and current transaction. Most other modules are functions that take one of the two.
 """

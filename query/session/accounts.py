@@ -1,4 +1,4 @@
-"""Who may log in to the sessions' process: this node's owner as he likes, and everybody with the password of a role."""
+"""Authentication rules: the node's owner needs no password on the Unix socket; other clients need a role's password."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from query.pgwire.login import Client
 from query.pgwire.scram import make_verifier
 
 OWNER = "freecloud"
-"""The superuser that each mesh begins with."""
+"""The superuser role that every new mesh has."""
 
 SALT_BYTES = 16
 
@@ -22,11 +22,11 @@ ROLES = "SELECT name, definition FROM objects JOIN names USING (oid) WHERE space
 
 
 class NodeAccounts:
-    """See `query.pgwire.login.Accounts`.
+    """Decides which logins need a password, and looks up verifiers; implements `query.pgwire.login.Accounts`.
 
     Args:
-        access: To the tables, where the roles are.
-        password: Of this node, for its owner: it is valid for the superuser as long as that has no other.
+        access: Reads the catalog, which holds the roles.
+        password: This node's own password, valid for the initial superuser until that role is given one.
     """
 
     def __init__(self, access: Access, password: str) -> None:
@@ -34,7 +34,7 @@ class NodeAccounts:
         self._owners = str(make_verifier(password, secrets.token_bytes(SALT_BYTES)))
 
     async def trusts(self, client: Client, user: str) -> bool:
-        """Whoever comes through the unix socket is the owner, or root, and may be any role."""
+        """Return whether the client may log in as any role without a password: the owner or root on the Unix socket."""
         if client.address:
             if not client.is_encrypted and not _is_here(client.address):
                 raise FatalError(
@@ -48,9 +48,9 @@ class NodeAccounts:
         return True
 
     async def password_of(self, user: str) -> str:
-        """The role's own. It is read for each login, so that a changed one counts at once.
+        """Return a role's password verifier, or "". It is read at each login, so a change applies immediately.
 
-        For a name that is nobody's as much is done, or the time would tell.
+        An unknown name costs the same work, so that timing does not reveal which roles exist.
         """
         await catch_up(self._access)
         with closing(self._access.connect()) as connection:
@@ -63,6 +63,6 @@ class NodeAccounts:
 
 
 def _is_here(address: str) -> bool:
-    """Whether what is said with this address never leaves the machine."""
+    """Return whether an IP address is a loopback address."""
     found = ip_address(address.partition("%")[0])
     return (getattr(found, "ipv4_mapped", None) or found).is_loopback

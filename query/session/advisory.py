@@ -33,22 +33,22 @@ def _transaction(state: SessionState) -> Transaction:
 
 
 def take(state: SessionState, lock: Lock, *, is_session: bool, waits: bool) -> bool:
-    """See `Surroundings.advisory_lock`."""
+    """Acquire an advisory lock for the session or its transaction, and return whether it was granted."""
     return on_the_loop(lambda: _locks(state).lock(lock, _transaction(state), is_session=is_session, waits=waits))
 
 
 def unlock(state: SessionState, lock: Lock) -> bool:
-    """See `Surroundings.advisory_unlock`."""
+    """Release a session-level advisory lock, and return whether it was held."""
     return on_the_loop(lambda: _locks(state).unlock(lock))
 
 
 def unlock_all(state: SessionState) -> None:
-    """See `Surroundings.advisory_unlock_all`."""
+    """Release all session-level advisory locks."""
     on_the_loop(lambda: _locks(state).unlock_all())
 
 
 def transaction_id(state: SessionState, *, assign: bool) -> int | None:
-    """See `Surroundings.transaction_id`."""
+    """Return the transaction's id, assigning one if it has written or `assign` is set; otherwise None."""
     transaction = _transaction(state)
     has_written = state.has_own and (bool(state.tools.overlay.tables) or transaction.catalog is not transaction.stored)
     if transaction.holder.transaction_id or not (assign or has_written):
@@ -57,7 +57,7 @@ def transaction_id(state: SessionState, *, assign: bool) -> int | None:
 
 
 def all_locks(state: SessionState) -> Sequence[Listed]:
-    """See `Surroundings.all_locks`."""
+    """Return the held and awaited locks, for `pg_locks`."""
 
     async def listed() -> Sequence[Listed]:
         states = [session.state for session in state.shared.known.values()]

@@ -1,4 +1,4 @@
-"""What functions ask of the session that calls them: sequences, locks, sizes, parameters, and other sessions."""
+"""The session services that SQL functions use: sequences, locks, sizes, parameters and other sessions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ IDLE = {
 
 
 def activity_of(state: SessionState) -> Activity:
-    """What a session does at this moment."""
+    """Return a session's current activity, for `pg_stat_activity`."""
     return Activity(
         state.process_number,
         state.database,
@@ -45,7 +45,7 @@ def activity_of(state: SessionState) -> Activity:
 
 
 def require_changeable(state: SessionState, what: str, oid: int) -> None:
-    """Raise 25006 if its transaction must not change this; `what` is how the statement, or function, is called."""
+    """Raise 25006 if the transaction is read-only and the object is not temporary. `what` names the operation."""
     transaction = state.transaction
     is_read_only = state.bearings.is_read_only if transaction is None else transaction.is_read_only
     if is_read_only and not state.tools.temporary.has(oid, state.catalog):
@@ -53,7 +53,7 @@ def require_changeable(state: SessionState, what: str, oid: int) -> None:
 
 
 class Asked:
-    """See `query.context.function_context.Surroundings`."""
+    """Gives SQL functions access to their session; implements `query.context.function_context.Surroundings`."""
 
     def __init__(self, state: SessionState) -> None:
         self._state = state
@@ -177,7 +177,7 @@ class Asked:
 
 
 def _on_the_loop(act: Callable[[], None]) -> None:
-    """The statement that asks for it may be executed in a thread."""
+    """Call `act` on the event loop, even if the statement runs in a thread."""
     if in_trio_run():
         act()
     else:

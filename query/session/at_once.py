@@ -1,5 +1,7 @@
-"""What a session answers at once, without a turn for anybody else: queries that a key answers, changes, and what begins
-a transaction block or ends one. Where others have to agree, whoever waits is called when they have."""
+"""A session's fast path: key lookups, small writes, BEGIN and COMMIT, without yielding to the event loop.
+
+If a statement has to wait for Raft or a row lock, its result is delivered through a callback.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ logger = logging.getLogger(__name__)
 
 
 def note_short(state: SessionState, prepared: PreparedStatement, plan: Plan, stored: Catalog) -> None:
-    """What `rows_now` needs of a query that was executed: this session may ask it, and it is short."""
+    """Enable the fast path for a query that qualifies, after it has run once and so passed its privilege checks."""
     is_simple = plan.is_simple_read and not is_involved(plan, stored)
     is_short = is_simple and plan.read is not None and state.shared.short_reads.is_short(plan.read)
     prepared.short = _short_read(state, plan.read, stored) if is_short and plan.read else None
@@ -46,7 +48,7 @@ def _short_read(state: SessionState, written: Written, stored: Catalog) -> Short
 
 
 def _small_change(state: SessionState, prepared: PreparedStatement, change: WrittenChange) -> SmallChange | None:
-    """What is known of a change that this session may make, if it is a small one."""
+    """Return a write's fast-path form, or None if it has none. Privileges are checked once per plan."""
     if prepared.small_for is not prepared.plan:
         catalog, place = prepared.catalog, prepared.place
         require_all(catalog, place.role, prepared.plan.privileges)
@@ -57,7 +59,7 @@ def _small_change(state: SessionState, prepared: PreparedStatement, change: Writ
 
 
 def rows_now(state: SessionState, prepared: PreparedStatement, parameters: Sequence[Value]) -> Sequence[Row] | None:
-    """See `backend.Session`."""
+    """Try a query on the fast path. Return its rows, or None if it needs the general path."""
     short, transaction = prepared.short, state.transaction
     if short is None or state.bearings.read_level != STRONG or state.tools.temporary:
         return None
@@ -77,7 +79,10 @@ def rows_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
 
 
 def done_now(state: SessionState, prepared: PreparedStatement, parameters: Sequence[Value], tell: Tell) -> str | None:
-    """See `backend.Session`."""
+    """Try a write, BEGIN or COMMIT on the fast path.
+
+    Return its command tag, "" if `tell` will be called with the result, or None if it needs the general path.
+    """
     plan = prepared.plan
     if plan.change is None:
         return _ended_now(state, prepared, plan.statement, tell)
@@ -112,7 +117,7 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
 def _alone_now(
     state: SessionState, prepared: PreparedStatement, change: WrittenChange, parameters: tuple[Value, ...], tell: Tell
 ) -> str | None:
-    """A change that is a transaction by itself."""
+    """Try an autocommit write on the fast path. The result is that of `done_now`."""
     catalog, bearings = prepared.catalog, state.bearings
     is_reading = state.reading is not None and not state.reading.is_over
     if state.transaction is not None or is_reading or catalog is not state.shared.catalogs.newest:
@@ -136,19 +141,19 @@ def _alone_now(
         transaction.end()
         again = partial(_alone_now, state, prepared, change, parameters, tell)
         return None if count is None else _when_free(state, transaction, count, again, tell)
-    is_newest = bool(small.read.tables)  # else nobody has looked
+    is_newest = bool(small.read.tables)  # otherwise the catalog was not checked
     return _committed_soon(state, transaction, prepared.plan.tag(count), tell, is_alone=True, is_newest=is_newest)
 
 
-# --- others' rows -------------------------------------------------------------------------------------------------
+# --- lock waits -------------------------------------------------------------------------------------------------
 
 
 def _when_free(
     state: SessionState, transaction: PromptTransaction, taken: RowsTaken, again: Callable[[], str | None], tell: Tell
 ) -> str | None:
-    """What is to be said of a statement that begins anew when nobody else has its rows; see `done_now`."""
+    """Schedule a statement to restart when its rows are unlocked. Return "" if so, or None for the general path."""
     if min(state.bearings.limit_s, state.bearings.lock_limit_s) < inf:
-        return None  # somebody has to look at the clock
+        return None  # only the general path enforces timeouts
 
     def look() -> None:
         if state.waits is None or state.waits[0] is not tell or transaction.waits_for(taken, look):
@@ -158,7 +163,7 @@ def _when_free(
             tag = again()
         except SqlError:
             tag = None
-        except Exception:  # here it would end what others do; this client is told by the same mistake
+        except Exception:  # raising would fail the releasing session; the general path reports it to this client
             logger.exception("SQL statement failed with an internal error after waiting")
             tag = None
         if tag != "":
@@ -171,7 +176,7 @@ def _when_free(
 
 
 def wait_no_more(state: SessionState) -> None:
-    """What waits for others' rows is cancelled."""
+    """Cancel a fast-path statement that is waiting for a row lock."""
     if state.waits is not None:
         (tell, transaction), state.waits = state.waits, None
         state.is_active, state.tools.runner.waits_for = False, ""
@@ -181,7 +186,7 @@ def wait_no_more(state: SessionState) -> None:
 
 
 def forget(state: SessionState) -> None:
-    """The client has gone: nobody waits any more."""
+    """Abandon any pending fast-path commit or lock wait, because the client has disconnected."""
     if state.committing is not None:
         state.committing.end()
         state.committing = None
@@ -192,10 +197,10 @@ def forget(state: SessionState) -> None:
 
 
 def _ended_now(state: SessionState, prepared: PreparedStatement, statement: Statement | None, tell: Tell) -> str | None:
-    """What begins a transaction block, or ends one."""
+    """Try BEGIN or COMMIT on the fast path. The result is that of `done_now`."""
     bearings, reading, transaction = state.bearings, state.reading, state.transaction
     if bearings.quiet_s != bearings.open_quiet_s or (reading is not None and not reading.is_over):
-        return None  # from now on the client may say nothing for a longer time, or a shorter one
+        return None  # the idle timeout would change, or a query is still open
     if isinstance(statement, Begin):
         if state.standing is not Standing.IDLE or transaction is not None:
             return None
@@ -218,10 +223,10 @@ def _ended_now(state: SessionState, prepared: PreparedStatement, statement: Stat
 def _committed_soon(
     state: SessionState, transaction: PromptTransaction, tag: str, tell: Tell, *, is_alone: bool, is_newest: bool = True
 ) -> str | None:
-    """What is to be said of the statement that ends a transaction; see `done_now`.
+    """Commit on the fast path. Return `tag` if nothing changed, "" if `tell` will be called, None if not possible.
 
     Args:
-        is_alone: It is the only one, and can be tried again.
+        is_alone: The statement is the whole transaction, so it can be retried.
         is_newest: See `PromptTransaction.commit_soon`.
     """
     agreed = partial(_agreed, state, transaction, tag, tell, is_alone)
@@ -247,14 +252,14 @@ def _agreed(
     is_alone: bool,
     told: str | FreecloudError,
 ) -> None:
-    """Others have agreed to a transaction, or not."""
+    """End a fast-path transaction when its commit is applied or has failed, and report the result to `tell`."""
     if state.committing is not transaction:
         return  # the client has gone
     state.committing, state.is_active = None, False
     is_committed = isinstance(told, str)
     try:
         transaction.settle(is_committed=is_committed)
-    except Exception:  # here it would end all sessions
+    except Exception:  # raising here would end all sessions
         logger.exception("could not finish a SQL transaction")
         is_committed, told = False, SqlError("XX000", "internal error", hint="See this node's log for details.")
     if isinstance(told, FreecloudError) and not (is_alone and told.stable_code == "sql.40001"):
@@ -265,8 +270,10 @@ def _agreed(
 def _begun_now(
     state: SessionState, prepared: PreparedStatement, catalog: Catalog, place: Place
 ) -> PromptTransaction | None:
-    """The transaction block, in which this statement begins. None: there is none, the plan is for another catalog
-    or place than these, or something is in the way."""
+    """Start a fast-path statement in the open transaction block, and return the transaction.
+
+    Return None if there is no block, the plan is outdated, or the session's state rules out the fast path.
+    """
     transaction = state.transaction
     if state.standing is not Standing.OPEN or not isinstance(transaction, PromptTransaction) or state.held is not None:
         return None

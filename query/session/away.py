@@ -1,4 +1,4 @@
-"""Long statements of a session, executed by the worker (docs/design/sql.md)."""
+"""Offload a session's long statements to the worker process (docs/design/sql.md)."""
 
 from __future__ import annotations
 
@@ -28,25 +28,27 @@ if TYPE_CHECKING:
     from query.worker.asking import Statement
 
 QUERIES = ("select", "with", "values", "table", "(", "insert", "update", "delete")
-"""How texts begin that the worker is asked about."""
+"""The prefixes of statements that the worker may prepare."""
 
 FETCHED_ROWS = 1000
-"""A transaction with no more comes back for its next statement: short ones are quicker here."""
+"""A transaction with at most this many changed rows leaves the worker for its next statement, because short
+statements are faster in the SQL process.
+"""
 
 
 def _has_nothing(state: SessionState) -> bool:
-    """Whether there is a worker, and this session has nothing for itself that a statement could ask for."""
+    """Return whether a worker exists and the session has no private state, such as temporary tables, that it lacks."""
     has_own = state.tools.temporary or state.random.is_set or state.is_nested or state.advisory
     return state.shared.worker is not None and not has_own
 
 
 def _reads_as_others(state: SessionState) -> bool:
-    """Whether its transaction sees what any other session would see at this moment."""
+    """Return whether the transaction sees just the latest committed state: no snapshot and no changes of its own."""
     return state.transaction is not None and not state.has_own and state.transaction.isolation == READ_COMMITTED
 
 
 def _may_go_within(state: SessionState, plan: Plan | None = None, *, only_reads: bool) -> bool:
-    """Whether the worker can execute a statement of the transaction under way; without a plan it may read anything."""
+    """Return whether the worker can execute a statement of the open transaction. Without a plan, assume any reads."""
     transaction = state.transaction
     if not _has_nothing(state) or not isinstance(transaction, PromptTransaction) or state.standing is Standing.FAILED:
         return False
@@ -60,10 +62,10 @@ def _may_go_within(state: SessionState, plan: Plan | None = None, *, only_reads:
 
 
 def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) -> bool:
-    """Whether the worker can execute a statement that was understood here.
+    """Return whether the worker can execute a statement that was planned in this process.
 
     Args:
-        is_alone: It is a transaction by itself.
+        is_alone: The statement is the whole transaction.
     """
     plan = prepared.plan
     if prepared.stays or not may_leave(plan, prepared.catalog):
@@ -74,7 +76,7 @@ def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) 
 async def execute_text(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, is_alone: bool
 ) -> Execution | None:
-    """Execute what the worker has understood. None: it was understood here by now, and is to be executed here."""
+    """Execute a statement in the worker that prepared it. If that is not possible, plan it locally and return None."""
     if not is_alone:
         state.own_transaction().has_begun = True
         state.own_transaction().holder.note(prepared.plan)
@@ -91,7 +93,7 @@ async def execute_text(
 
 
 def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = False) -> Asker:
-    """This session, as far as a statement's meaning goes by it; see `Asker`."""
+    """Return the session state that the worker needs to execute a statement: user, database and parameters."""
     texts = (state.parameters.at_start, state.parameters.session, state.parameters.local)
     at_start, session, local = (tuple(each.items()) for each in texts)
     began_us = 0 if state.transaction is None else state.began_us
@@ -102,16 +104,16 @@ def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = 
 
 
 def _is_for_the_worker(state: SessionState, text: str) -> bool:
-    """Whether it will probably execute this, too; else the text would be understood twice."""
+    """Return whether the worker is likely to execute this text too. Otherwise it would be planned twice."""
     beginning = text[:100].lstrip().lower()
     return beginning.startswith(QUERIES) and (state.transaction is None or _may_go_within(state, only_reads=True))
 
 
 async def understood(state: SessionState, text: str, types: Sequence[int]) -> PreparedStatement | None:
-    """A long text, understood by the worker. None: it has to be understood here."""
+    """Prepare a long statement in the worker. Return None if it must be prepared locally."""
     if len(text) <= PLAN_TEXT_MAX or not _has_nothing(state) or not _is_for_the_worker(state, text):
         return None
-    catalog = state.catalog  # no newer than the worker's: one that comes while it answers has to look like news
+    catalog = state.catalog  # read first, so that DDL committed while the worker answers counts as a change
     if (statement := _begin_away(state)) is None:
         return None
     told = await statement.ask(Understand(statement.number, _as_asker(state, None), text.encode(), tuple(types)))
@@ -133,7 +135,7 @@ def _begin_away(state: SessionState, block: PromptTransaction | None = None) -> 
 async def executed(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, has_looked: bool
 ) -> Execution | None:
-    """A statement, executed by the worker; None: it has to be executed here."""
+    """Execute a statement in the worker. Return None if it must run locally."""
     only_reads = prepared.reads_away if prepared.is_away else prepared.plan.only_reads
     is_apart = state.transaction is None or (only_reads and _reads_as_others(state))
     if (statement := _begin_away(state) if is_apart else await _begin_within(state, prepared)) is None:
@@ -160,10 +162,10 @@ async def executed(
 
 
 async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn | None:
-    """The COPY FROM that begins, executed by the worker; None: it has to be executed here.
+    """Start a COPY FROM in the worker. Return None if it must run locally.
 
     Args:
-        insert: What it does with a row.
+        insert: The INSERT for one row.
     """
     assert isinstance(insert, PreparedStatement), "this session has made it"
     transaction = state.own_transaction()
@@ -184,7 +186,10 @@ async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn 
 
 
 async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Statement | None:
-    """A statement of the transaction under way, which goes there if it has not yet; None: it stays from now on."""
+    """Start a worker statement in the open transaction, first moving the transaction there if necessary.
+
+    Return None if it cannot move; it then stays local for good.
+    """
     transaction = state.transaction
     assert isinstance(transaction, PromptTransaction), "sessions have no others"
     for part in prepared.plan.parts if prepared.has_rows and state.tools.locks.tables else ():
@@ -201,22 +206,24 @@ async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Sta
             state.came_back = transaction.holder
             return None
         state.held, state.has_own, state.away = held, True, None
-    state.tools.runner.refuse_cancelled()  # the worker may have heard of it between two questions
+    state.tools.runner.refuse_cancelled()  # the worker may have received the cancel between two requests
     return state.held.statement()
 
 
 async def mind_catalog(state: SessionState) -> None:
-    """Know the newest one. If a table that was written is another one in it, `fetch_held` finds out what that means."""
+    """Fetch the transaction's rows from the worker if DDL has altered a written table, which detects any conflict."""
     newest, known = state.stored_catalog(), state.own_transaction().stored
     if any(newest.entry_of(oid) != known.entry_of(oid) for oid, _ in state.tools.overlay.extent.touched):
         await fetch_held(state)
 
 
 async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value]) -> Execution | None:
-    """Execute a statement where the rows are that it needs. None: that is here, at least by now.
+    """Route a statement while the worker holds the transaction's rows.
+
+    Return the worker's result, or None to run it locally; any rows that it needs have then been fetched.
 
     Raises:
-        OldPlan: As a statement that is executed here.
+        OldPlan: The catalog has changed since the statement was planned.
     """
     plan, overlay, transaction = prepared.plan, state.tools.overlay, state.own_transaction()
     if overlay.extent.count > FETCHED_ROWS:
@@ -234,7 +241,7 @@ async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: 
 
 
 async def fetch_held(state: SessionState) -> None:
-    """A statement follows that has to see here what the worker holds; raises as `HeldRows.fetch`."""
+    """Move the transaction's rows back from the worker, for a local statement. Raises as `HeldRows.fetch`."""
     assert state.held is not None, "there is something"
     if state.held.is_ahead:
         await state.held.fetch(_as_asker(state, state.held), state.stored_catalog)
@@ -244,7 +251,7 @@ async def fetch_held(state: SessionState) -> None:
 
 
 async def commit_held(state: SessionState) -> None:
-    """Raises as `HeldRows.commit`."""
+    """Commit a transaction whose rows the worker holds. Raises as `HeldRows.commit`."""
     assert state.held is not None, "there is something"
     try:
         await state.held.commit(_as_asker(state, state.held))
@@ -253,7 +260,7 @@ async def commit_held(state: SessionState) -> None:
 
 
 def go_back(state: SessionState, version: int) -> None:
-    """The transaction has gone back to a savepoint: maybe to one of before the worker had it."""
+    """Roll the worker's rows back to a savepoint, and release the worker if it then has no newer rows."""
     if state.held is not None:
         state.held.go_back(version)
         if not state.held.is_ahead:
@@ -261,7 +268,7 @@ def go_back(state: SessionState, version: int) -> None:
 
 
 def drop_held(state: SessionState) -> None:
-    """Nothing is needed of what the worker may hold."""
+    """Discard any transaction state that the worker holds for this session."""
     if state.held is not None:
         state.held.close()
         state.held = None

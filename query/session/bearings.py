@@ -1,4 +1,4 @@
-"""What follows from a session's parameters, worked out once: every statement wants to know it."""
+"""Values that every statement needs, derived once from a session's parameters."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from query.session.roles import acting_role
 
 @dataclass(frozen=True, slots=True)
 class Bearings:
-    parameters: Parameters  # that all else follows from
+    parameters: Parameters  # the source of the other fields
     settings: Settings
     role: str  # CURRENT_USER
     search_path: tuple[str, ...]
-    limit_s: float  # for a statement
-    lock_limit_s: float  # to wait for others' rows
-    quiet_s: float  # for a client that says nothing
-    open_quiet_s: float  # within a transaction
-    is_watched: bool  # there the node's own limit applies instead, which takes no timer (`pgwire.idleness`)
-    read_level: str  # see `read_levels`
-    isolation: str  # of a transaction that begins without a word about it
+    limit_s: float  # `statement_timeout`
+    lock_limit_s: float  # `lock_timeout`
+    quiet_s: float  # `idle_session_timeout`
+    open_quiet_s: float  # `idle_in_transaction_session_timeout`
+    is_watched: bool  # the node's limit replaces `open_quiet_s`, and needs no timer (`query.pgwire.idleness`)
+    read_level: str  # see `query.session.read_levels`
+    isolation: str  # `default_transaction_isolation`
     is_read_only: bool
     reported: Mapping[str, str]
 
 
 def bearings(parameters: Parameters, objects: ObjectNames, watched_s: float) -> Bearings:
-    """Those of a session that has these parameters, at a node that ends transactions idle for `watched_s`."""
+    """Derive a session's effective settings. `watched_s` is the node's own limit for idle transactions."""
     isolation = parameters.value("default_transaction_isolation") or ""
     role = acting_role(parameters)
     open_quiet_s = _limit_s(parameters, "idle_in_transaction_session_timeout")

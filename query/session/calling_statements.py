@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from query.session.routine_host import RoutineHost
 
 RESTARTS_MAX = 1000
-"""Calls for which one statement begins again. Each attempt replays all earlier calls."""
+"""The most restarts of one statement for function calls that write or wait. Each attempt replays all earlier calls."""
 
 OLD_PLANS_MAX = 20
 
@@ -35,7 +35,7 @@ MOVE_IT = "Call the function as a whole column of a SELECT, or in a loop of a DO
 
 
 class NeedsSession(Exception):
-    """An inline call has to write or wait. It has left nothing behind."""
+    """A function called inside SQLite has to write or wait, so the session must run it. The call has had no effect."""
 
     def __init__(self, shape: Value = None, arguments: Sequence[Value] = ()) -> None:
         super().__init__()
@@ -44,7 +44,7 @@ class NeedsSession(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Hidden:
-    """Rows that a function would see in another state than in PostgreSQL, so that it must not read them."""
+    """Tables and columns that a function must not read, because it would see different data than in PostgreSQL."""
 
     tables: frozenset[int]
     columns: frozenset[int] | None  # None: any
@@ -59,10 +59,10 @@ class Hidden:
 
 
 class CallingStatement:
-    """One execution of such a statement.
+    """One execution of a statement that calls user-defined functions.
 
     Args:
-        host: The session's.
+        host: The session's host of procedural code.
         plan: Returns the plan and its inputs for the current catalog.
         run: Executes a plan once.
     """
@@ -94,7 +94,7 @@ class CallingStatement:
         del self._state.notices[self._notices :]
 
     def hidden_from(self, shape: Value) -> Hidden | None:
-        """Note a call, and return what it must not read."""
+        """Record a function call, and return the tables that the function must not read."""
         if not decode_shape(shape).is_volatile:
             what = "calling a STABLE function on a table that another function in the statement has changed"
             return Hidden(self._written, None, what) if self._written else None

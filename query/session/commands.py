@@ -1,4 +1,4 @@
-"""Statements that are no query and change no rows by themselves: who carries them out."""
+"""Dispatch utility statements, which are all but queries and DML, to their handlers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from query.session.state import Arguments, SessionState
 
 ENDS = (commands.Commit, commands.Rollback, commands.RollbackTo)
-"""What a transaction that has failed still takes."""
+"""The commands that an aborted transaction still accepts."""
 
 CHANGE_NOTHING = (
     *ENDS,
@@ -35,7 +35,7 @@ CHANGE_NOTHING = (
     commands.SetParameter,
     commands.SetTransaction,
 )
-"""Of what statements see."""
+"""The commands that change neither the rows nor the catalog that later statements see."""
 
 
 def new_host(session: Callable[[], SqlSession | None]) -> RoutineHost:
@@ -48,12 +48,12 @@ def new_host(session: Callable[[], SqlSession | None]) -> RoutineHost:
 
 
 def host_of(state: SessionState) -> RoutineHost:
-    """Return the host that `new_host` has made."""
+    """Return the session's host of user-defined code, creating it on first use."""
     return cast("RoutineHost", state.connection.host())
 
 
 def needs_rows(statement: Statement | None) -> bool:
-    """Whether it has to have its transaction's rows at hand; statements that it speaks of see to that themselves."""
+    """Return whether a command needs the transaction's rows back from the worker. Inner statements fetch their own."""
     if isinstance(statement, commands.Execute):
         return statement.into is not None
     others = commands.Speaking | commands.Explain | commands.Show | commands.Reset | commands.Maintain | None
@@ -61,7 +61,7 @@ def needs_rows(statement: Statement | None) -> bool:
 
 
 async def carry_out(session: SqlSession, statement: Statement | None, given: Arguments) -> Execution:
-    """Do what a command says."""
+    """Execute a utility statement."""
     state = session.state
     match statement:
         case None:
@@ -92,7 +92,7 @@ async def carry_out(session: SqlSession, statement: Statement | None, given: Arg
 
 
 async def _speak(session: SqlSession, statement: commands.Speaking, given: Arguments) -> Execution:
-    """What speaks of other statements."""
+    """Execute a command that wraps or manages other statements: prepared statements, cursors and COPY."""
     state = session.state
     match statement:
         case commands.Prepare():
@@ -121,7 +121,7 @@ def _others(state: SessionState, statement: Statement) -> Execution:
             return setting.reset(state, statement)
         case commands.Show():
             return setting.show(state, statement)
-        case commands.Unlisten():  # LISTEN is refused, so there is nothing to end: pools say this to each session
+        case commands.Unlisten():  # a no-op, because LISTEN is unsupported; pools send it to reset a session
             return Said("UNLISTEN")
         case commands.Maintain():
             return maintain(state, statement)
@@ -129,7 +129,7 @@ def _others(state: SessionState, statement: Statement) -> Execution:
 
 
 def columns_of(state: SessionState, statement: Statement | None) -> tuple[ResultColumn, ...] | None:
-    """What the rows of a command have, for clients that ask before it is executed."""
+    """Return a command's result columns without executing it, or None if it returns no rows."""
     match statement:
         case commands.Explain():
             return explaining.explained_columns(statement)
@@ -143,7 +143,7 @@ def columns_of(state: SessionState, statement: Statement | None) -> tuple[Result
 
 
 def within(statement: Statement | None) -> str:
-    """The query that a command has in it, whose parameters are the command's; "": none."""
+    """Return the text of the statement inside DECLARE or EXPLAIN, whose parameters the command shares, or ""."""
     match statement:
         case commands.Declare():
             return written(statement.query)

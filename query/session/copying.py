@@ -1,4 +1,4 @@
-"""COPY: rows between a client and a table, or from a query, in a stream of their own."""
+"""COPY FROM STDIN and COPY TO STDOUT."""
 
 from __future__ import annotations
 
@@ -32,20 +32,20 @@ if TYPE_CHECKING:
     from query.session.state import SessionState
 
 INSERTED_TOGETHER = (64, 8, 1)
-"""Rows of one INSERT that COPY makes; three statements are all that have to be understood."""
+"""The row counts of the INSERTs that COPY generates. With fixed sizes, only three statements need planning."""
 
 PARAMETERS_MAX = 1_000
-"""Of such a statement."""
+"""The most parameters of a multi-row INSERT that COPY generates."""
 
 LARGE_ROWS, LARGE_TOGETHER, LARGE_PARAMETERS_MAX = 16_384, (256, *INSERTED_TOGETHER), 2_500
-"""The same in the worker once this many rows are copied, when a longer statement is worth its planning."""
+"""After `LARGE_ROWS` rows, a COPY in the worker uses these larger batches, which are then worth planning."""
 
 SHARDED_TOGETHER, SHARDED_PARAMETERS_MAX = (512, *INSERTED_TOGETHER), 16_000
-"""The same where each statement costs a round trip to the holders of shards."""
+"""COPY's batch sizes and parameter limit for sharded tables, where each INSERT costs a network round trip."""
 
 
 async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
-    """Have the client send rows, or give it some."""
+    """Start a COPY from or to the client."""
     if statement.file or statement.is_program:
         what = "COPY to or from a server file or an external program"
         raise unsupported(what, position=statement.at + 1)
@@ -63,7 +63,7 @@ async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
         if statement.is_from:
             if statement.where is not None:
                 raise unsupported("COPY FROM with WHERE", position=statement.at + 1)
-            require(state.catalog, state.place(state.catalog).role, table, "a")  # before somebody sends rows
+            require(state.catalog, state.place(state.catalog).role, table, "a")  # before the client sends rows
             require_changeable(state, "COPY FROM", table.oid)
             rest = f"({listed}) OVERRIDING SYSTEM VALUE VALUES " if targets else "DEFAULT VALUES"
             into = f"INSERT INTO {qualified(statement.table)} {rest}"
@@ -103,7 +103,7 @@ def _check_forced(table: Table, targets: list[Column], options: CopyOptions) -> 
 
 
 def _columns(table: Table, statement: commands.Copy) -> list[Column]:
-    """Those that are copied: the named ones, or all that are not computed."""
+    """Return the columns to copy: the named ones, or all that are not generated."""
     live = {column.name: column for column in table.columns if column.is_visible}
     found: list[Column] = []
     for name in statement.columns:
@@ -120,10 +120,10 @@ def _columns(table: Table, statement: commands.Copy) -> list[Column]:
 
 
 class _Inserting:
-    """Rows go into the table by INSERTs of a few sizes, whose plans are found again.
+    """Inserts COPY's rows with multi-row INSERTs of a few fixed sizes, so that their plans are reused.
 
     Args:
-        into: How they begin.
+        into: The text of the INSERT before its value lists.
     """
 
     def __init__(self, session: SqlSession, into: str, targets: Sequence[Column], *, is_sharded: bool) -> None:
@@ -171,7 +171,7 @@ class _Inserting:
             return await self._insert_all(rows)
 
     async def _insert_all(self, rows: Sequence[Row]) -> int:
-        """Return the number of rows that no trigger has skipped."""
+        """Insert the rows in batches, and return the number that no trigger has skipped."""
         at = count = 0
         width = len(self._types)
         for size in self._sizes if width else (1,):
@@ -180,11 +180,11 @@ class _Inserting:
                 done = await self._session.execute(await self.statement(size), values)
                 count += int(done.tag.rpartition(" ")[2])
                 at += size
-                await trio.lowlevel.checkpoint()  # a statement that ends within its turn waits for nothing
+                await trio.lowlevel.checkpoint()  # a short statement never yields by itself
         return count
 
     async def statement(self, size: int) -> Prepared:
-        """The INSERT of so many rows."""
+        """Return the prepared INSERT for `size` rows."""
         prepared = self._known.get(size)
         if prepared is None:
             width = len(self._types)

@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from query.session.state import Arguments, SessionState
 
 NO_TABLES_ROW = ("42703", "42803")
-"""Why a query cannot say where its rows lie: a view has no such column, and groups are no rows."""
+"""The SQLSTATEs that mean a query cannot return row ids, because it reads a view or groups its rows."""
 
 
 def named(state: SessionState, name: str) -> Cursor:
-    """The cursor of this name; raises 34000 if there is none."""
+    """Return the cursor with this name, or raise 34000."""
     cursor = state.cursors.get(name)
     if cursor is None:
         raise SqlError("34000", f'cursor "{name}" does not exist')
@@ -53,7 +53,7 @@ async def declare(session: SqlSession, statement: commands.Declare, given: Argum
 
 
 async def _with_places(session: SqlSession, query: tree.Query, types: Sequence[int]) -> Prepared | None:
-    """A cursor's query that says where its rows lie, for WHERE CURRENT OF; None: they are those of no table."""
+    """Prepare a cursor's query with row ids added, for WHERE CURRENT OF. Return None if its rows have no ids."""
     placed = with_places(query)
     try:
         return None if placed is None else await session.understood(written(placed), types)
@@ -64,7 +64,7 @@ async def _with_places(session: SqlSession, query: tree.Query, types: Sequence[i
 
 
 def as_cursor(state: SessionState, name: str, prepared: PreparedStatement, rows: Execution) -> Execution | None:
-    """See `backend.Session`."""
+    """Register a query's portal as a named cursor. Return None for other statements, or outside a transaction block."""
     if state.standing is not Standing.OPEN or prepared.plan.read is None:
         return None
     cursor = Cursor(rows, state.shared.access.spill, scroll=False, hold=False)
@@ -82,7 +82,7 @@ def _keep_as(state: SessionState, name: str, cursor: Cursor, source: str, prepar
 
 
 def read_by_them(state: SessionState) -> Collection[int]:
-    """The tables and views that some cursor may still want rows of."""
+    """Return the oids of the tables and views that open cursors may still read."""
     return {relation for cursor in state.cursors.values() if not cursor.is_kept for relation in cursor.reads}
 
 
@@ -112,14 +112,14 @@ def close(state: SessionState, statement: commands.Close) -> Execution:
 
 
 async def keep(state: SessionState) -> None:
-    """The transaction is about to be committed: those that outlive it have their rows by then."""
+    """Materialize the WITH HOLD cursors before the transaction commits."""
     for cursor in state.cursors.values():
         if cursor.hold:
             await cursor.keep(state.tools.runner.pace())
 
 
 def end(state: SessionState, *, all_of_them: bool = False) -> None:
-    """The transaction is over."""
+    """Close the cursors that end with the transaction, or all cursors if `all_of_them` is set."""
     for name, cursor in tuple(state.cursors.items()):
         if all_of_them or not cursor.is_kept:
             cursor.close()
@@ -127,7 +127,7 @@ def end(state: SessionState, *, all_of_them: bool = False) -> None:
 
 
 def end_behind(state: SessionState, savepoint: object) -> None:
-    """The transaction has gone back to it."""
+    """Close the cursors declared after a savepoint, for ROLLBACK TO."""
     for name, cursor in tuple(state.cursors.items()):
         if any(each is savepoint for each in cursor.behind):
             cursor.close()

@@ -1,4 +1,4 @@
-"""Definitions, as a session carries them out: the catalog of its transaction changes, and then rows, as planned."""
+"""Execute DDL: change the transaction's catalog, then rewrite or validate the affected rows."""
 
 from __future__ import annotations
 
@@ -45,26 +45,26 @@ if TYPE_CHECKING:
 SALT_BYTES = 16
 
 AHEAD_ROWS_MIN = 50_000
-"""A unique index on fewer is made in less than a tenth of a second, and others wait for it."""
+"""The table size from which a unique index is built in the background. A smaller build blocks for under 0.1 s."""
 
 LOOK_S = 0.1
 ELSEWHERE = 0.25
-"""Other nodes fill their indexes by themselves, and may be slower."""
+"""The extra wait for slower nodes to build an index, as a fraction of the local build time."""
 
 GONE_S = 10.0
 
 LEAVING_S = 5.0
-"""As long as PostgreSQL waits for others to leave a database."""
+"""The time that DROP DATABASE waits for other sessions to disconnect, as in PostgreSQL."""
 
 UNUSED = 2**31
-"""Numbers for the objects of a plan that is only made to see whether it is allowed."""
+"""The first dummy oid for DDL that is planned only to check that it is allowed."""
 
 TRIES_MAX = 5
-"""Fewer than a statement has: each may compute a whole table anew, while others wait."""
+"""Attempts of a DDL statement. They are few, because each may rewrite a whole table while writers wait."""
 
 
 def _alone(statement: Definition) -> str:
-    """The name of a statement that PostgreSQL has in no transaction block; "": it may stand there."""
+    """Return the statement's name if PostgreSQL forbids it in a transaction block, or else ""."""
     match statement:
         case CreateDatabase():
             return "CREATE DATABASE"
@@ -76,7 +76,7 @@ def _alone(statement: Definition) -> str:
 
 
 async def define(state: SessionState, statement: Definition, *, is_alone: bool = False) -> Execution:
-    """Carry it out; `is_alone`: nothing else belongs to its transaction."""
+    """Execute a DDL statement. `is_alone` means that it is the whole transaction."""
     if alone := _alone(statement):
         require_alone(state, alone)
     if is_alone and isinstance(statement, CreateIndex | Alter) and (made := await _made_ahead(state, statement)):
@@ -95,7 +95,7 @@ async def define(state: SessionState, statement: Definition, *, is_alone: bool =
 
 
 async def _planned(state: SessionState, transaction: Transaction, statement: Definition) -> tuple[Planned, list[Index]]:
-    """What it comes to, and the indexes that could be made ahead of it."""
+    """Plan a DDL statement. Also return the indexes that could be built in the background before it."""
     place = state.place(transaction.catalog)
     wanted = 0
     while True:
@@ -106,9 +106,9 @@ async def _planned(state: SessionState, transaction: Transaction, statement: Def
         except SqlError:
             state.notices += context.notices
             raise
-        except NoValueLeft as error:  # numbers for objects
+        except NoValueLeft as error:  # out of oids
             await state.tools.sequences.fetch(error.sequence, transaction.catalog, wanted)
-            wanted = 2 * wanted + AT_ONCE  # those of a try are lost, so one fetch has to bring all
+            wanted = 2 * wanted + AT_ONCE  # a failed attempt's oids are lost, so one batch must cover all
 
 
 async def _define(state: SessionState, statement: Definition) -> Execution:
@@ -131,10 +131,10 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
     stopped += triggered(planned, transaction.stored)
     for table in stopped:
         await stop_writers(state, transaction, table, mode_for(planned, transaction.stored, table))
-    if stopped and state.begun().catalog is not catalog:  # by somebody whom it has waited for
+    if stopped and state.begun().catalog is not catalog:  # changed by a transaction that this one waited for
         return await _define(state, statement)
     transaction.lock(relied)
-    if state.standing is Standing.OPEN:  # what follows may go by their rows, and locks may lapse
+    if state.standing is Standing.OPEN:  # later statements may depend on these rows, and locks can be lost
         transaction.lock([oid for oid, now in planned.changes if now is not None and oid in stopped])
     state.notices += planned.notices
     refuse_in_use(statement, planned, transaction.catalog, read_by_them(state))
@@ -146,7 +146,10 @@ async def _define(state: SessionState, statement: Definition) -> Execution:
 
 
 async def _vacate(state: SessionState, database: Database, *, force: bool) -> None:
-    """Until no session of this node is in a database that is to go; one whose client has just left takes a moment."""
+    """Wait for this node's sessions to leave a database that is being dropped, or end them if `force` is set.
+
+    A session whose client has just disconnected takes a moment to close.
+    """
 
     def within() -> list[SqlSession]:
         return [session for session in state.shared.known.values() if session.state.database == database.oid]
@@ -166,7 +169,7 @@ async def _vacate(state: SessionState, database: Database, *, force: bool) -> No
 
 
 async def _made_ahead(state: SessionState, statement: Definition) -> list[Index]:
-    """Plain indexes, which are being filled from now on, for the unique ones on large tables."""
+    """Start background builds of plain indexes for the statement's unique indexes on large tables, and return them."""
     transaction = state.begun()
     _, wanted = await _planned(state, transaction, statement)
     whole = (index for index in wanted if not isinstance(transaction.catalog.find(index.table), ShardedTable))
@@ -184,7 +187,7 @@ def _has_many_rows(state: SessionState, table: int) -> bool:
 
 
 async def _define_with(state: SessionState, made: Sequence[Index], statement: Definition) -> Execution:
-    """Carry out a definition that takes over these indexes when they are whole. They go in any case."""
+    """Wait for the background indexes, then execute the DDL that takes them over. Drop them even on failure."""
     gone = [(index.oid, None) for index in made]
     try:
         await state.tools.runner.wait(partial(_wait_whole, state, made))
@@ -194,7 +197,7 @@ async def _define_with(state: SessionState, made: Sequence[Index], statement: De
     except BaseException:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + GONE_S):
             fail(state)
-            state.tools.runner.begin_statement()  # else a cancel would end this as well
+            state.tools.runner.begin_statement()  # otherwise a cancel would abort the cleanup too
             state.begun().define(gone)
             await finish(state)
         raise
@@ -202,21 +205,21 @@ async def _define_with(state: SessionState, made: Sequence[Index], statement: De
 
 
 async def _wait_whole(state: SessionState, made: Sequence[Index]) -> None:
-    """Until they have all rows, here, and with the same patience again in part, elsewhere."""
+    """Wait until this node has built the indexes, and then a fraction of that time for other nodes."""
     began = trio.current_time()
     names = ", ".join(f"'i{index.oid}'" for index in made)
     lacking = f"SELECT 1 FROM store.sqlite_schema WHERE name IN ({names}) AND sql LIKE '{UNFILLED}'"
     while state.tools.connection.sqlite.execute(lacking).fetchone() is not None:  # noqa: ASYNC110
-        await trio.sleep(LOOK_S)  # another process fills them, and tells nobody
+        await trio.sleep(LOOK_S)  # the daemon builds them and sends no notification
     await trio.sleep(ELSEWHERE * (trio.current_time() - began))
 
 
 def context_of(state: SessionState, place: Place) -> Context:
-    """What names in a definition mean there."""
+    """Return the context for planning DDL: the role, search path, settings and oid allocator."""
 
     def verifier(password: str) -> str:
         if read_verifier(password) is not None:
-            return password  # whoever says it has made it, or dumped it elsewhere
+            return password  # already a verifier, computed by the client or taken from a dump
         return str(make_verifier(password, secrets.token_bytes(SALT_BYTES)))
 
     def number() -> int:
@@ -271,7 +274,7 @@ async def _carry_out(state: SessionState, transaction: Transaction, planned: Pla
 
 
 def _require_unwritten(transaction: Transaction, planned: Planned) -> None:
-    """Refuse a new directory after writes: the rows that they hide from the check still lie in the old shards."""
+    """Refuse to change `shard_map` after writes: rows that they hide from the check are still in the old shards."""
     for oid, _ in planned.changes:
         if isinstance(table := transaction.stored.find(oid), ShardedTable) and transaction.tools.overlay.has_written(
             oid
@@ -281,7 +284,7 @@ def _require_unwritten(transaction: Transaction, planned: Planned) -> None:
 
 
 async def verify(state: SessionState, transaction: Transaction, step: Verify, place: Place) -> None:
-    """Raise what the step says if there is a row that breaks a rule."""
+    """Run a constraint's validation query, and raise the step's error if it finds a violating row."""
     plan = make_plan(step.query, (), transaction.catalog, place)
     assert plan.read is not None and plan.columns is not None, "it is a query"
     read, tools = plan.read, state.tools

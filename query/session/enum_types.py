@@ -24,15 +24,15 @@ _MARKED = re.compile(f"{ENUM_MARK}([0-9]{{10}}):([0-9a-f]+){ENUM_MARK}")
 
 
 class SessionEnums:
-    """Looks them up once for each catalog. Cached plans hold on to this object, so it must not keep the session."""
+    """Caches a session's enum types per catalog. Cached plans keep this object, so it references the session weakly."""
 
     def __init__(self, state: SessionState) -> None:
         self._state = ref(state)
         self._known: dict[tuple[int, int], tuple[int, EnumType]] = {}
-        """Committed ones by database and oid, with the version of their catalog. The worker changes databases."""
+        """Committed enums with their catalog version, by database and oid, because the worker switches databases."""
 
     def find(self, type_: int, *, newest: bool) -> EnumType | None:
-        """See `query.context.function_context.ObjectNames.enum`."""
+        """Return the enum type with this oid, or None; see `query.context.function_context.ObjectNames.enum`."""
         state = self._state()
         if state is None:
             return None
@@ -56,7 +56,7 @@ class SessionEnums:
         return found
 
     def is_new_label(self, type_: int, key: bytes) -> bool:
-        """See `query.context.function_context.ObjectNames.is_new_label`."""
+        """Return whether the current transaction has added this label to an already committed enum type."""
         state = self._state()
         transaction = None if state is None else state.transaction
         if transaction is None or transaction.catalog.entry_of(type_):

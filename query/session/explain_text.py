@@ -16,10 +16,10 @@ FORMATS = ("text", "json", "yaml", "xml")
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One of them.
+    """One node of a plan in EXPLAIN's output.
 
     Args:
-        depth: 0 for those that stand side by side at the top.
+        depth: The nesting level; 0 at the top.
         details: Further fields, by name.
     """
 
@@ -32,10 +32,10 @@ Nested = dict[str, object]
 
 
 def lines(steps: Sequence[Step], results: Sequence[tuple[str, str]], form: str) -> list[str]:
-    """The lines to show; a format other than text is one of them.
+    """Format a plan as EXPLAIN's output rows. JSON, YAML and XML give a single row.
 
     Args:
-        results: What ANALYZE has found out, by name.
+        results: Summary fields, such as the measurements of ANALYZE, by name.
     """
     if form == "text":
         return [*(line for step in steps for line in _text(step)), *(f"{name}: {text}" for name, text in results)]

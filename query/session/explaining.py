@@ -1,4 +1,4 @@
-"""EXPLAIN: how SQLite goes about a statement, in PostgreSQL's forms."""
+"""EXPLAIN: show SQLite's query plan in PostgreSQL's output formats."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def explained_columns(statement: commands.Explain) -> tuple[ResultColumn, ...]:
 
 
 async def explain(session: SqlSession, statement: commands.Explain, given: Arguments) -> Execution:
-    """How SQLite goes about it, one line for each step."""
+    """Execute EXPLAIN, which returns the steps of SQLite's query plan."""
     state = session.state
     options = dict(statement.options)
     form = options.get("format", "text").lower()

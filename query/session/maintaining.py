@@ -1,4 +1,4 @@
-"""ANALYZE, VACUUM, REINDEX, CLUSTER and CHECKPOINT. There is nothing to do for them but to see who says them, of what.
+"""ANALYZE, VACUUM, REINDEX, CLUSTER and CHECKPOINT, which only check their targets and the user's privileges.
 
 Source: PostgreSQL 15, `vacuum.c` (vacuum_is_relation_owner), `indexcmds.c` (ExecReindex), `cluster.c`.
 """
@@ -60,7 +60,7 @@ def _require_owner(draft: Draft, kind: str, name: Names) -> None:
 
 
 def _relation(draft: Draft, name: Names) -> Relation:
-    """For the index of a key, its table. Raises 42P01 if there is none, 3F000 if there is not even its schema."""
+    """Look up a relation; a constraint's index gives its table. Raises 42P01, or 3F000 if the schema is missing."""
     if len(name) > 1:
         draft.schema(name[-2])
     if draft.find(name) is None and (keyed := draft.key_named(name)):

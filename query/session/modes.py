@@ -1,4 +1,4 @@
-"""The level of the transaction under way, and whether it may write: as its parameters say, however they were set.
+"""Keep the transaction's isolation level and read-only mode in sync with the session's parameters.
 
 Source: PostgreSQL 15, `src/backend/commands/variable.c`.
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def change_modes(state: SessionState, modes: Modes) -> None:
-    """Outside of a transaction block they hold until the series of statements ends; raises as `check_modes`."""
+    """Set the modes of the transaction block, or else of the implicit transaction. Raises as `check_modes`."""
     check_modes(state, modes)
     if state.standing is Standing.IDLE:
         state.before_alone = state.before_alone or state.parameters
@@ -26,7 +26,7 @@ def change_modes(state: SessionState, modes: Modes) -> None:
 
 
 def take_modes(state: SessionState) -> None:
-    """Have the transaction go by the parameters."""
+    """Copy the isolation level and read-only mode from the session's parameters to its transaction."""
     assert state.transaction is not None, "it has begun"
     isolation = state.parameters.value("transaction_isolation") or ""
     state.transaction.isolation = "read committed" if isolation == "read uncommitted" else isolation
@@ -34,7 +34,7 @@ def take_modes(state: SessionState) -> None:
 
 
 def check_modes(state: SessionState, modes: Modes) -> None:
-    """What a transaction has seen already can't be seen in another way: raises 25001."""
+    """Raise 25001 if it is too late to change the transaction's isolation level, or to make it read-write."""
     transaction = state.transaction
     if transaction is None:
         return

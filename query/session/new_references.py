@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 async def keep_referenced_rows(transaction: Transaction, planned: Planned) -> None:
-    """Take those images after a definition has checked the rows."""
+    """Record images of the sharded rows that new foreign keys reference, after the DDL has validated them."""
     for table, key in _new_keys(transaction, planned):
         await transaction.tools.runner.run(partial(_keep, transaction, table, key))
 

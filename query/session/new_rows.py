@@ -1,4 +1,4 @@
-"""The rows of a table under a new definition: with other types, and with values in new columns."""
+"""Rewrite a table's rows for DDL: convert column types, and fill new columns or tables."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from query.session.state import SessionState
 
 TRIES_MAX = 20
-"""While others define things that have nothing to do with the table."""
+"""Attempts to fill a table while unrelated DDL keeps invalidating the plan."""
 
 
 async def converted(transaction: Transaction, step: Convert, into: Table, place: Place) -> list[ChangedRow]:
-    """Rows under a definition that is still to come, computed from the old one; its rules are looked at afterwards."""
+    """Return a table's rows converted to the column types of `into`. Constraints are validated afterwards."""
     old, tools = transaction.catalog.table(step.table), transaction.tools
     columns = (
         replace(was, type=now.type, typmod=now.typmod, not_null=False, generated="", identity="")
@@ -52,8 +52,11 @@ async def converted(transaction: Transaction, step: Convert, into: Table, place:
 
 
 async def fill(state: SessionState, transaction: Transaction, step: Fill, place: Place) -> int:
-    """Returns how many rows. New constraints have steps of their own, and old rows may break those NOT VALID."""
-    transaction.taken.clear()  # those of the steps before stay taken if this one begins anew
+    """Run the INSERT or UPDATE that fills a new table or column, and return its row count.
+
+    CHECK constraints are skipped: new ones have their own steps, and old rows may violate NOT VALID ones.
+    """
+    transaction.taken.clear()  # a restart of this step must not reuse the sequence values of earlier steps
     for attempt in count(1):
         table, statement = replace(transaction.catalog.table(step.table), checks=()), step.statement
         if isinstance(statement, Insert):  # its query may read another table of that name

@@ -1,4 +1,4 @@
-"""Which notices a client wants."""
+"""Filter notices by `client_min_messages`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from query.backend import Notice
 from query.context.parameters import Parameters
 
 LEVELS = ("debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error")
-"""Of `client_min_messages`."""
+"""The values of `client_min_messages`, from least to most severe."""
 
 
 def is_heard(parameters: Parameters, notice: Notice) -> bool:

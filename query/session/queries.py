@@ -1,4 +1,4 @@
-"""Begin the rows of a planned query."""
+"""Start executing a planned query."""
 
 from __future__ import annotations
 
@@ -42,8 +42,9 @@ async def read_asking(
     except OldPlan:
         raise
     except SqlError as error:
-        is_refused = error.sqlstate == "25006" and LOCKING in plan.read.functions  # before it began
+        # PostgreSQL raises this before any row
+        is_refused = error.sqlstate == "25006" and LOCKING in plan.read.functions
         if is_refused or (error.sqlstate == "40001" and state.standing is Standing.IDLE):
-            raise  # it may be tried again
+            raise  # the caller may retry
         return Failed(plan.columns, error)
     return Given(plan.columns, found, f"SELECT {len(found)}")

@@ -1,11 +1,11 @@
-"""How new the rows have to be that a session's queries see: its parameter `freecloud.read_level`.
+"""The consistency of a session's reads, chosen by the parameter `freecloud.read_level`.
 
-quorum      all that was committed anywhere before: a majority is asked each time
-strong      the same; the node that leads asks once for a tenth of a second (docs/design/consensus.md); the default
-bounded     what this node has, unless that is older than `freecloud.read_age_max`
-local       what this node has, also where there is no leader
+quorum      linearizable; a majority confirms each read
+strong      linearizable, using a leader lease of 0.1 s (docs/design/consensus.md); the default
+bounded     this node's copy, unless it is older than `freecloud.read_age_max`
+local       this node's copy, even without a leader
 
-Statements that change or lock rows are always computed from the newest: they would be refused otherwise.
+Statements that change or lock rows always read the latest state, or their commits would be rejected.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ QUORUM, STRONG = "quorum", "strong"
 NEWEST = (QUORUM, STRONG)
 
 FRESH_S = 2.0
-"""A node hears its leader several times a second."""
+"""The age above which a local read gets a staleness notice. A node hears from its leader several times a second."""
 
 
 async def see(access: Access, bearings: Bearings, *, only_reads: bool, deadline: float) -> Notice | None:
-    """Have new read transactions see what the session wants a statement to see; returns what is to be told of old rows.
+    """Wait until this node's copy is as fresh as the read level requires. Return a notice if it may be stale.
 
     Raises:
-        NoQuorumError: The leader had to be asked, and nobody could prove in time to lead.
+        NoQuorumError: A read barrier was needed, and no node confirmed its leadership in time.
     """
     level, parameters = bearings.read_level, bearings.parameters
     age_s = 0.0 if level in NEWEST or not only_reads else await access.age(deadline=deadline)

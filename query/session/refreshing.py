@@ -28,7 +28,7 @@ async def populate(state: SessionState, transaction: Transaction, oid: int) -> i
     """Insert the result of the view's query, and return the number of rows.
 
     The query runs as the view's owner, as the body of a SECURITY DEFINER function would. Otherwise the owner's
-    functions would get the privileges of whoever refreshes the view. Settings that the query changes are undone.
+    functions would get the privileges of the refreshing role. Settings that the query changes are undone.
     """
     view = transaction.catalog.table(oid)
     as_owner = Function(0, view.schema, view.name, view.owner, (), VOID, "sql", "", security_definer=True)

@@ -42,7 +42,7 @@ async def execute_within(
         except SqlError as error:
             if transaction.savepoints and error.sqlstate.startswith("23"):
                 transaction.note_read(prepared.plan, has_failed=True)
-            # What came before it in a pipeline belongs to the same transaction, and would be forgotten.
+            # Earlier statements of a pipeline belong to the same transaction, and a retry would lose them.
             if error.sqlstate != "40001" or not is_alone or attempt == TRIES_MAX:
                 raise
             transaction.end()

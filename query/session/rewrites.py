@@ -1,4 +1,4 @@
-"""Refuse a definition early if it would rewrite more rows of a sharded table than the buffer takes.
+"""Refuse DDL early if it would rewrite more rows of a sharded table than the write buffer holds.
 
 The store refuses such a commit in any case, but only after all rows were computed and staged under the table lock.
 """

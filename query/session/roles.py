@@ -1,4 +1,4 @@
-"""Who a session acts as: SET ROLE, and SET SESSION AUTHORIZATION.
+"""A session's current role: SET ROLE and SET SESSION AUTHORIZATION.
 
 Source: PostgreSQL 15, `variable.c` (check_role, check_session_authorization).
 """
@@ -20,18 +20,18 @@ ROLE, SESSION = "role", "session_authorization"
 
 
 def acting_role(parameters: Parameters) -> str:
-    """The name of CURRENT_USER."""
+    """Return the name of CURRENT_USER."""
     name = parameters.value(ROLE) or NOBODY_ELSE
     return (parameters.value(SESSION) or "") if name == NOBODY_ELSE else name
 
 
 def check_role(parameters: Parameters, catalog: Catalog, login: str, name: str, value: str | None) -> None:
-    """Raises unless the session may become this role.
+    """Raise unless the session may switch to this role.
 
     Args:
-        login: The name of the role that the client came as.
-        name: What is set: `role` or `session_authorization`.
-        value: To what; None: back to what it was.
+        login: The role that the client logged in as.
+        name: The parameter: `role` or `session_authorization`.
+        value: The new role; None for a reset.
     """
     if value is None or (name == ROLE and value == NOBODY_ELSE):
         return
@@ -52,27 +52,27 @@ def is_superuser(role: Role | None) -> bool:
 
 
 def parameters_at_start(catalog: Catalog, user: Role, options: Mapping[str, str]) -> Parameters:
-    """What a session has that begins so.
+    """Return a new session's parameters, from the role's settings and the client's startup options.
 
     Args:
-        user: Who has logged in.
-        options: What the client has set when it came.
+        user: The login role.
+        options: The client's startup options.
 
     Raises:
-        SqlError: One of them cannot be set, or not by this user.
+        SqlError: An option is invalid, or this user may not set it.
     """
     found = started(options, superuser=is_superuser(user))
-    if user.settings:  # who has set these was allowed to
+    if user.settings:  # privileges were checked when these were set
         found = started(_settings_of(catalog, user), options)
     found = found.told({SESSION: user.name})
     for name, value in options.items():
-        if name.lower() in (ROLE, SESSION):  # a client may come as whom it could become later, and as nobody else
+        if name.lower() in (ROLE, SESSION):  # a client may start only as a role that it could switch to later
             check_role(found, catalog, user.name, name.lower(), value)
     return told_who(found, catalog)
 
 
 def _settings_of(catalog: Catalog, user: Role) -> dict[str, str]:
-    """Those of ALTER ROLE … SET. One that cannot be had any more keeps nobody out."""
+    """Return the settings from ALTER ROLE … SET, skipping any that are now invalid so that the login still works."""
     found = {}
     for name, value in user.settings:
         with suppress(SqlError):
@@ -84,6 +84,6 @@ def _settings_of(catalog: Catalog, user: Role) -> dict[str, str]:
 
 
 def told_who(parameters: Parameters, catalog: Catalog, *, local: bool = False) -> Parameters:
-    """The same, with what follows from the role in them."""
+    """Return the parameters with `is_superuser` updated for the current role."""
     is_super = is_superuser(catalog.role(acting_role(parameters)))
     return parameters.told({"is_superuser": "on" if is_super else "off"}, local=local)

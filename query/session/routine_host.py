@@ -45,17 +45,17 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 DEPTH_MAX = 500
-"""Functions, triggers and DO blocks that are nested in one another."""
+"""The maximum nesting depth of functions, triggers and DO blocks."""
 
 INLINE_DEPTH_MAX = 8
-"""Levels that share one Python stack."""
+"""The number of nested function calls that share one Python stack."""
 
 INLINE_S = 0.25
-"""A longer call gives up its thread and begins again in the session, where it takes turns with other sessions."""
+"""The time limit of a call inside SQLite. A longer call restarts in the session, where it yields to other sessions."""
 
 TURN_S = 0.0005
 NOTICES_MAX = 10_000
-"""Of one statement; they are sent when it ends."""
+"""The most notices per statement. They are buffered until it ends."""
 
 SAVEPOINT = "\0"
 """The name of a subtransaction, which no client can write."""

@@ -1,4 +1,4 @@
-"""The session itself: it understands statements, and executes them or has others do so."""
+"""The session object, which prepares statements and executes or dispatches them."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ from query.types import Value
 BARRIER_S = 10.0
 
 NOT_THERE = ("42", "3F", "22")
-"""SQLSTATEs that begin so may be about something that another node has just defined, unknown to this one."""
+"""The SQLSTATE classes of errors that may only mean that this node has not yet applied another node's DDL."""
 
 
 class SqlSession:
-    """See `backend.Session`; `Sessions` makes them."""
+    """One client's SQL session, created by `Sessions`; implements `query.backend.Session`."""
 
     copied_together = ROWS_IN
-    """Rows of a COPY that are inserted `as_one`."""
+    """The number of COPY rows that are inserted as one batch (`as_one`)."""
 
     def __init__(self, state: SessionState) -> None:
         self.state = state
@@ -83,10 +83,10 @@ class SqlSession:
         if (cursor := self.state.cursors.pop(name, None)) is not None:
             cursor.close()
 
-    # --- understanding ----------------------------------------------------------------------------------------
+    # --- preparation --------------------------------------------------------------------------------------------
 
     def _forget_cancel(self) -> None:
-        """One that came too late for the last statement does not mean the next."""
+        """Discard a cancel request that came too late for the last statement, so that it does not hit the next."""
         if not self.state.is_active:
             self.state.tools.runner.begin_statement()
 
@@ -132,7 +132,7 @@ class SqlSession:
         return prepared
 
     async def prepare_within(self, text: str, parameter_types: Sequence[int]) -> Prepared:
-        """Understand what stands in the statement under way, by whose text places in errors count."""
+        """Prepare a statement embedded in the current one, with error positions relative to the outer text."""
         try:
             return await self.prepare(text, parameter_types)
         except SqlError as error:
@@ -140,21 +140,21 @@ class SqlSession:
             raise
 
     async def _see_newest(self) -> None:
-        """Know what was defined through other nodes."""
+        """Wait for a read barrier, so that the session sees DDL committed through other nodes."""
         state = self.state
         await state.shared.access.read_barrier(deadline=trio.current_time() + BARRIER_S)
         if state.transaction is not None:
             state.transaction.know(state.stored_catalog())
 
     async def understood(self, text: str, parameter_types: Sequence[int]) -> Prepared:
-        """As `prepare`, of what can be understood by what this node knows."""
+        """Prepare a statement against the local catalog. Unlike `prepare`, do not retry after a read barrier."""
         state = self.state
         if (elsewhere := await away.understood(state, text, parameter_types)) is not None:
             return elsewhere
         catalog = state.catalog
         place = state.place(catalog)
         plan = await state.shared.planner.plan(text, parameter_types, catalog, place, state.tools.runner)
-        if (plan.parameters or plan.columns) and state.learn_definitions():  # the client is told their types
+        if (plan.parameters or plan.columns) and state.learn_definitions():  # the client will rely on these types
             catalog, place = state.catalog, state.place(state.catalog)
             plan = await state.shared.planner.plan(text, parameter_types, catalog, place, state.tools.runner)
         state.notices += plan.notices
@@ -171,7 +171,7 @@ class SqlSession:
         return await self._plan(prepared, self.state.catalog)
 
     async def _plan(self, prepared: PreparedStatement, catalog: Catalog) -> Plan:
-        """The plan for the catalog as it is by now."""
+        """Return a prepared statement's plan, replanning it if the catalog or the settings have changed."""
         state = self.state
         place = state.place(catalog)
         if catalog is prepared.catalog and prepared.place is place:
@@ -196,7 +196,10 @@ class SqlSession:
         await self._plan(prepared, self.state.catalog)
 
     def _raise_unknown(self) -> None:
-        """What `done_now` has proposed is understood again: an error of that would say that nothing has happened."""
+        """Raise the pending error if a fast-path commit's outcome is unknown.
+
+        An error from replanning that statement would wrongly suggest that it had no effect.
+        """
         if isinstance(self.state.untold, OutcomeUnknown):
             raise self.state.untold
 
@@ -215,7 +218,7 @@ class SqlSession:
         state = self.state
         if state.is_nested:  # as for EXPLAIN ANALYZE in a function
             return await self._execute_any(prepared, parameters, is_last=False)
-        if state.untold is not None:  # it has been carried out
+        if state.untold is not None:  # the fast path has already executed the statement
             error, state.untold = state.untold, None
             if isinstance(error, SqlError):
                 state.fit_for_client(error, state.catalog)
@@ -235,13 +238,13 @@ class SqlSession:
                 state.advisory.end_statement()
 
     async def as_one(self, insert: Callable[[], Awaitable[int]]) -> int:
-        """Execute INSERTs that a COPY has made; returns how many rows they have."""
+        """Execute one batch of a COPY's INSERTs, and return the number of rows inserted."""
         return await insert()
 
     async def _execute_somewhere(
         self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
     ) -> Execution:
-        """Execute it here, or have the worker do so if that takes long."""
+        """Execute a statement locally, or in the worker if it proves slow."""
         is_first = self.state.transaction is None
         try:
             return await self._execute_any(prepared, parameters, is_last=is_last)
@@ -256,7 +259,7 @@ class SqlSession:
         self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
     ) -> Execution:
         state = self.state
-        plan = prepared.plan  # which kind of statement it is, it stays
+        plan = prepared.plan  # may be outdated, but the kind of statement never changes
         if state.reading is not None and not isinstance(plan.statement, Fetch):
             await state.reading.keep(state.shared.access.spill)
         state.statement_us = state.statement_us if state.is_nested else now_us()
@@ -288,10 +291,10 @@ class SqlSession:
         try:
             return await commands.carry_out(self, statement, given)
         finally:
-            state.has_own |= changes  # it may have begun the transaction, which a BEGIN can still make a block of
+            state.has_own |= changes  # it may have begun a transaction, which BEGIN can still turn into a block
 
     async def _read(self, prepared: PreparedStatement, parameters: Sequence[Value]) -> Execution:
-        """The rows of a query that is alone: it needs no transaction around it."""
+        """Execute a simple autocommit query without creating a transaction."""
         state = self.state
         if not (is_leased := state.is_leased()):
             await self._see_enough(prepared)
@@ -319,7 +322,7 @@ class SqlSession:
         raise OldPlan
 
     async def _see_enough(self, prepared: PreparedStatement) -> None:
-        """Have this node's copy as new as the statement wants it."""
+        """Wait until this node's copy is fresh enough for the statement and the session's read level."""
         state, deadline = self.state, trio.current_time() + BARRIER_S
         only_reads = prepared.plan.only_reads
         notice = await see(state.shared.access, state.bearings, only_reads=only_reads, deadline=deadline)
@@ -360,12 +363,12 @@ class SqlSession:
         with transaction.planned():
             await reading.begin(is_long=len(prepared.text) > SHORT_TEXT)
         if is_leased and not transaction.has_snapshot and not state.is_leased():
-            raise OldPlan  # it begins anew, and asks
+            raise OldPlan  # the read lease expired: restart with a read barrier
         if transaction.catalog is transaction.stored:
             at_once.note_short(state, prepared, plan, transaction.stored)
         return reading
 
-    # --- what comes between the statements --------------------------------------------------------------------
+    # --- between statements -------------------------------------------------------------------------------------
 
     async def finish(self) -> None:
         await transactions.finish(self.state)
@@ -400,7 +403,7 @@ class SqlSession:
         self._reported = now
         return news
 
-    # --- the end ----------------------------------------------------------------------------------------------
+    # --- cancelling and closing ---------------------------------------------------------------------------------
 
     def cancel(self) -> None:
         self.state.tools.runner.cancel()
@@ -414,7 +417,7 @@ class SqlSession:
         self._end = end
 
     def end(self, why: SqlError | None = None) -> None:
-        """Whatever it does; its client is told so."""
+        """Cancel any running statement and terminate the session, notifying its client."""
         self.cancel()
         if self._end is not None:
             self._end(why)

@@ -1,4 +1,4 @@
-"""What the sessions of one process share, and how one begins."""
+"""Create sessions, and hold the state that the sessions of one process share."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
 
 
 class Sessions:
-    """Those of one process.
+    """The session factory of one process. It owns the shared plan cache, lock table and sequence cache.
 
     Args:
-        access: To the node.
-        worker: For long statements; None: they are executed here.
+        access: The interface to the node.
+        worker: The process for long statements; None to execute them locally.
         long_plans: See `Planner`.
-        limits: Of this node.
+        limits: This node's limits.
     """
 
     def __init__(
@@ -64,16 +64,16 @@ class Sessions:
         self.short_reads = ShortReads(access, self.catalogs)
         self._numbers = count(1)
         self.known: WeakValueDictionary[int, SqlSession] = WeakValueDictionary()
-        """By the numbers that cancel requests name."""
+        """The open sessions, by the process id that cancel requests use."""
         self.locks.writers = partial(writers, self.known)
         self._relays: Relays | None = None
 
     async def begin(self, user: str, database: str, options: Mapping[str, str]) -> SqlSession:
-        """A session of this user in this database.
+        """Open a session for this user and database.
 
         Raises:
-            SqlError: 3D000 or 28000, there is no such database, or role, or it may not log in; 42501 or another, for an
-                option, or for want of CONNECT; 53300, the role has all its connections.
+            SqlError: 3D000 for an unknown database; 28000 if the role is unknown or may not log in; 42501 without
+                CONNECT; 53300 at the role's connection limit; or the error of a rejected option.
         """
         return self._begin(*await self._admit(user, database), options)
 

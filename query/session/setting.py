@@ -1,4 +1,4 @@
-"""SET, RESET and SHOW, and what a client is told without having asked: notices, and parameters that have changed."""
+"""SET, RESET and SHOW, and the delivery of pending notices."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ ESCAPES = {
     "\\": (r"\\", r"Use the escape string syntax for backslashes, e.g., E'\\'."),
     "": ("escape", r"Use the escape string syntax for escapes, e.g., E'\r\n'."),
 }
-"""By what follows a backslash: how PostgreSQL warns of it."""
+"""PostgreSQL's warning and hint for a nonstandard escape, by the character after the backslash."""
 
 
 def change(state: SessionState, name: str, values: Sequence[str] | None, *, local: bool = False) -> None:
-    """SET, or RESET if there are no values."""
+    """Set a session parameter, or reset it if `values` is None."""
     if state.standing is Standing.IDLE and state.before_alone is None:
         state.before_alone = state.parameters
     key, catalog = name.lower(), state.catalog
@@ -44,7 +44,7 @@ def change(state: SessionState, name: str, values: Sequence[str] | None, *, loca
     superuser = is_superuser(catalog.role(acting_role(state.parameters)))
     changed = state.parameters.changed(name, values, local=local, superuser=superuser)
     check_setting(key, values[0] if values else "")
-    if key in OF_A_TRANSACTION:  # they end with it, LOCAL or not
+    if key in OF_A_TRANSACTION:  # these last for the transaction, with or without LOCAL
         change_modes(state, changed.modes)
         return
     if key == SESSION:
@@ -55,7 +55,7 @@ def change(state: SessionState, name: str, values: Sequence[str] | None, *, loca
 
 
 def change_to(state: SessionState, name: str, value: str | None, *, local: bool) -> str:
-    """`set_config`: the same with a value as one text; returns what SHOW says then."""
+    """Set a parameter from one string, for `set_config`, and return the new value as SHOW displays it."""
     change(state, name, None if value is None else values_of(name, value), local=local)
     return state.parameters.shown(name)
 
@@ -85,7 +85,7 @@ def show(state: SessionState, statement: commands.Show) -> Execution:
 
 
 def shown_columns(statement: commands.Show) -> tuple[ResultColumn, ...]:
-    """Of SHOW: a parameter is called as it is known, however it was written."""
+    """Return SHOW's result columns, using the parameter's canonical spelling."""
     if not statement.name:
         return tuple(ResultColumn(name, TEXT) for name in ("name", "setting", "description"))
     known = parameter_named(statement.name)
@@ -93,7 +93,7 @@ def shown_columns(statement: commands.Show) -> tuple[ResultColumn, ...]:
 
 
 def in_standard_form(state: SessionState, script: str) -> str:
-    """What somebody says for whom a backslash is an escape in each string, as all others say it."""
+    """Rewrite a script sent with `standard_conforming_strings` off to the standard syntax, and queue warnings."""
     script, escapes = tokens.in_standard_form(script)
     if state.parameters.value("escape_string_warning") != "off":
         for at, letter in escapes:
@@ -104,7 +104,7 @@ def in_standard_form(state: SessionState, script: str) -> str:
 
 
 def take_notices(state: SessionState) -> Sequence[Notice]:
-    """What is to be told since the last call."""
+    """Drain the pending notices, and return those that pass `client_min_messages`."""
     if not state.notices:
         return ()
     found, state.notices = state.notices, []

@@ -1,4 +1,4 @@
-"""The size of a table or of all databases, including one copy of the rows that have left the buffer."""
+"""The size of a table or of all databases, including one copy of the rows stored in shards."""
 
 from __future__ import annotations
 

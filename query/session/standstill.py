@@ -1,7 +1,7 @@
-"""A definition that goes by the rows of a table needs them to stay as they are until it is committed.
+"""Lock out writers while DDL that depends on a table's rows is uncommitted.
 
-A row that came meanwhile would lack the new column's value, or break the new check. Writers wait, as in PostgreSQL; if
-the lock lapses and one of them changes the table, the definition is refused (40001).
+A concurrently written row could lack the new column's value, or violate the new check. Writers wait, as in PostgreSQL.
+If the lock is lost and a writer changes the table, the DDL fails with 40001.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 MODE = "share row exclusive"
 CHECK = "23514"
 BY_THE_STORE = frozenset(("23503", "23505"))
-"""The store checks references and unique keys of whole tables itself, when the definition is applied."""
+"""The SQLSTATEs of foreign and unique keys, which the store validates for the whole table when it applies DDL."""
 
 
 def relied_on(planned: Planned, stored: Catalog) -> Iterator[int]:
-    """The tables whose rows it computes anew, or has to find in order."""
+    """Yield the tables whose rows the DDL rewrites or validates, and which must not change until it commits."""
     steps = {step.refusal.sqlstate if isinstance(step, Verify) else "" for step in planned.steps} - BY_THE_STORE
     for oid, now in planned.changes if steps else ():
         if isinstance(now, Table) and isinstance(old := stored.find(oid), Table):
             is_known = {check.oid for check in now.checks} <= {check.oid for check in old.checks}
-            if not (steps == {CHECK} and is_known):  # VALIDATE CONSTRAINT: new rows keep to it already
+            if not (steps == {CHECK} and is_known):  # VALIDATE CONSTRAINT: new rows already obey the check
                 yield oid
     yield from filter(stored.find, _beyond_the_store(planned, stored))
 
@@ -66,10 +66,10 @@ def _beyond_the_store(planned: Planned, stored: Catalog) -> Iterator[int]:
 
 
 def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
-    """The tables that it drops, or gives another name, other columns, defaults or checks; both ends of a reference
-    that it adds.
+    """Yield the tables that the DDL drops or renames, or whose columns, defaults or checks it changes.
 
-    Who has begun to change one could not commit behind it; and what follows in a migration counts on having all rows.
+    Both ends of a new foreign key count too. Their open writers could not commit after the DDL, and later steps of a
+    migration rely on seeing all rows.
     """
     for oid, now in planned.changes:
         if isinstance(old := stored.find(oid), Table) and (not isinstance(now, Table) or _shape(now) != _shape(old)):
@@ -81,13 +81,13 @@ def reshaped(planned: Planned, stored: Catalog) -> Iterator[int]:
 
 
 def mode_for(planned: Planned, stored: Catalog, table: int) -> str:
-    """In which it locks a table; see `session.told_types`."""
+    """Return the DDL's lock mode for a table: ACCESS EXCLUSIVE if column types change (`query.session.told_types`)."""
     retypes = any(oid == table and is_retyped(stored.find(oid), now) for oid, now in planned.changes)
     return RETYPING if retypes else MODE
 
 
 def is_retyped(old: Object | None, now: Object | None) -> bool:
-    """Whether the name of one of a table's columns has another type by now, or is free to get one."""
+    """Return whether one of a table's column names now has another type, or has become free for reuse."""
     return old is not now and not _types(old) <= _types(now)
 
 
@@ -105,24 +105,27 @@ def _shape(table: Table) -> object:
 async def stop_writers(
     state: SessionState, transaction: Transaction, table: int, mode: str = MODE, *, wait: bool = True
 ) -> None:
-    """Lock a table as soon as those are done who have begun to change it; nobody else begins meanwhile."""
+    """Lock a table once its current writers have finished, blocking new writers meanwhile."""
     locks = state.tools.locks.tables
     if locks.has(transaction.holder, table, mode):
         return
-    if locks.are_elsewhere:  # the keeper does all that follows
+    if locks.are_elsewhere:  # the remote lock manager does the steps below
         await take_table(transaction, table, mode, wait=wait)
         return
     with locks.closing(transaction.holder, table, writers(state.shared.known, table)):
         await take_table(transaction, table, mode, wait=wait)
     if any(each.state.is_active for each in state.shared.known.values() if each.state is not state):
-        with harmless("could not lock the table"):  # an empty entry, behind commits that are on their way
+        with harmless("could not lock the table"):  # an empty entry is a barrier for commits in flight
             await state.shared.access.propose(SQL.encode(Commit((), ())), deadline=trio.current_time() + COMMIT_S)
-    else:  # an insert that was answered meanwhile may not be shown yet (docs/design/sql.md)
+    else:  # an insert acknowledged meanwhile may not be visible yet (docs/design/sql.md)
         await see_newest(state.shared.access)
 
 
 def writers(sessions: Mapping[int, SqlSession], table: int) -> Iterator[Holder]:
-    """As long as nobody has locked a table they do not say so themselves."""
+    """Yield the local transactions that have written to a table or locked its rows.
+
+    The lock table may not list them, because writers skip the table lock while no table is locked explicitly.
+    """
     for other in (session.state for session in sessions.values()):
         transaction = other.transaction or other.committing or (other.held.transaction if other.held else None)
         if transaction is not None and (transaction.savepoints or other.standing is not Standing.FAILED):

@@ -1,4 +1,4 @@
-"""What all that a session does goes by: what its client has set, the transaction under way, and the catalog it sees."""
+"""A session's state: its parameters, its current transaction and the catalog that it sees."""
 
 from __future__ import annotations
 
@@ -50,18 +50,17 @@ if TYPE_CHECKING:
     from query.worker.holding import HeldRows
 
 EPOCH_US = 946_684_800_000_000
-"""The year 2000, where stored times begin, in the microseconds of Unix."""
+"""The epoch of stored timestamps, 2000-01-01, in Unix microseconds."""
 
 
 def now_us() -> int:
-    """As a stored timestamptz."""
+    """Return the current time as a stored timestamptz: microseconds since 2000-01-01."""
     return time.time_ns() // 1000 - EPOCH_US
 
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """What a client has given with a statement: parameters, for the query within it, and nothing else to its
-    transaction if it `is_alone`."""
+    """The parameters for the query inside a utility statement, and whether that statement is the whole transaction."""
 
     types: tuple[int, ...] = ()
     values: Sequence[Value] = ()
@@ -69,15 +68,15 @@ class Arguments:
 
 
 class SessionState:
-    """That of one session.
+    """The mutable state of one session: parameters, transaction, prepared statements and cursors.
 
     Args:
-        shared: With the others of this process.
-        connection: To the tables.
-        database: In which it is.
-        user: Who has logged in.
-        number: That cancel requests name.
-        options: What the client has set when it came.
+        shared: The state shared by this process's sessions.
+        connection: The session's SQLite connection.
+        database: The oid of its database.
+        user: The login role.
+        number: The process id that cancel requests use.
+        options: The client's startup options.
     """
 
     def __init__(
@@ -93,7 +92,7 @@ class SessionState:
         self.connection = connection
         self.database = database
         self.user = user.name
-        self.login: int | None = user.oid  # its name may become another role's
+        self.login: int | None = user.oid  # kept because another role may later take the name
         self.process_number = number
         self.standing = Standing.IDLE
         self.notices: list[Notice] = []
@@ -118,9 +117,9 @@ class SessionState:
 
     def _begin_work(self) -> None:
         self.transaction: Transaction | None = None
-        self.began_us = 0  # the transaction
+        self.began_us = 0  # the transaction's start time
         self.has_own = False
-        """The transaction sees more than others do."""
+        """Whether the transaction may have uncommitted changes."""
         self.statement, self.statement_us = "", 0
         self.is_active = False
         self.is_nested = False
@@ -128,46 +127,46 @@ class SessionState:
         self.definers = 0
         """The number of SECURITY DEFINER functions that are running."""
         self.reading: Reading | None = None
-        """The last query, whose rows may still be found."""
+        """The result of the last query, which may still be computing rows."""
         self.away: Statement | None = None
-        """What the worker was asked for last; it may be over."""
+        """The last statement sent to the worker. It may have finished."""
         self.held: HeldRows | None = None
-        """What the transaction has changed, as long as the worker has it: no rows are changed here meanwhile."""
+        """The transaction's changes while the worker holds them. No rows are written locally meanwhile."""
         self.came_back: Holder | None = None
-        """The last transaction that has fetched many rows from there, or went there in vain: it does not go again."""
+        """The last transaction that fetched many rows from the worker, or failed to move there. It stays local."""
         self.committing: PromptTransaction | None = None
-        """Others are about to agree to it, and the client waits for that."""
+        """The transaction whose fast-path commit is waiting for Raft."""
         self.waits: tuple[Tell, PromptTransaction] | None = None
-        """Another transaction has rows that a statement wants."""
+        """The callback and transaction of a fast-path statement that is waiting for a row lock."""
         self.untold: FreecloudError | None = None
-        """Why they have not agreed, or it has not got them; the client is to be told by `execute`."""
+        """The error of a fast-path commit or lock wait, which the next `execute` raises to the client."""
 
     def _begin_parameters(self, parameters: Parameters) -> None:
         self.parameters = self.before = parameters
-        """Those of now, and those before the transaction."""
+        """The current parameters, and those from before the transaction block."""
         self.before_alone: Parameters | None = None
-        """Those before what was set outside of a transaction block, until that series of statements ends."""
+        """The parameters to restore if the current implicit transaction fails after a SET."""
         self.last_begun: tuple[Parameters, Modes, Parameters] | None = None
-        """How the last transaction block began, and what came of that: most begin like the one before."""
+        """The last BEGIN's parameters, modes and resulting parameters, cached because most blocks begin alike."""
         self._objects = SessionObjects(WeakMethod(self._present), SessionEnums(self))
         self.bearings = self._other_bearings = bearings(
             parameters, self._objects, self.shared.limits.idle_transaction_s
         )
-        self._known_place: Place | None = None  # the last one
-        self._place_in: Catalog | None = None  # for which it is known, as long as nothing was set
+        self._known_place: Place | None = None  # the last result of `place`
+        self._place_in: Catalog | None = None  # the catalog for which it is valid, until a parameter changes
         self.follow_parameters()
 
-    # --- what was set -----------------------------------------------------------------------------------------
+    # --- parameters ---------------------------------------------------------------------------------------------
 
     def set(self, parameters: Parameters) -> None:
-        """Have these from now on."""
+        """Replace the session's parameters."""
         if parameters is not self.parameters:
             self.parameters = parameters
             self.follow_parameters()
 
     def follow_parameters(self) -> None:
-        """Something was set: all that goes by it is another."""
-        # A transaction has parameters of its own, and most of them leave those of before when they end.
+        """Update the derived settings and timeouts after the parameters have changed."""
+        # Cache two sets: a transaction has its own parameters, and usually restores the previous ones when it ends.
         self.bearings, self._other_bearings = self._other_bearings, self.bearings
         if self.bearings.parameters is not self.parameters:
             self.bearings = bearings(self.parameters, self._objects, self.shared.limits.idle_transaction_s)
@@ -176,27 +175,27 @@ class SessionState:
         runner = self.tools.runner
         runner.timeout_s, runner.lock_limit_s = self.bearings.limit_s, self.bearings.lock_limit_s
 
-    # --- what a statement is understood in --------------------------------------------------------------------
+    # --- planning context ---------------------------------------------------------------------------------------
 
     @property
     def catalog(self) -> Catalog:
-        """As the transaction has it, or as it is now."""
+        """The transaction's catalog, or else the current one with the session's temporary objects."""
         if self.transaction is not None:
             return self.transaction.catalog
         return self.tools.temporary.over(self.stored_catalog())
 
     def stored_catalog(self) -> Catalog:
-        """All nodes', as it is now."""
+        """Read the committed catalog through the session's connection."""
         return self.shared.catalogs.read(self.connection.sqlite)
 
     def known_catalog(self) -> Catalog:
-        """All nodes', as far as is known: whether it is the newest is asked behind the statement that goes by it."""
+        """Return the committed catalog, cached if possible. The caller checks afterwards that it was current."""
         is_newest_seen = self.transaction is None or self.transaction.isolation == "read committed"
         known = self.shared.catalogs.newest if is_newest_seen else None
         return known or self.stored_catalog()
 
     def learn_definitions(self) -> bool:
-        """Have the transaction know what others have defined since its last statement; returns whether that is news.
+        """Update the transaction's catalog with DDL committed since its last statement; return whether it changed.
 
         Raises:
             SqlError: As `Transaction.know`.
@@ -210,7 +209,7 @@ class SessionState:
         return True
 
     def place(self, catalog: Catalog) -> Place:
-        """Where statements are understood now; the same object for as long as it is equal."""
+        """Return the database, role, search path and settings for planning; the same object while they are equal."""
         if catalog is self._place_in and self._known_place is not None:
             return self._known_place
         role, login = catalog.role(self.bearings.role), catalog.role(self.user)
@@ -225,42 +224,42 @@ class SessionState:
         return self._known_place
 
     def require(self, transaction: Transaction, needs: Collection[Need]) -> None:
-        """Raise 42501 unless a statement may do all this by now; what was dropped since keeps what was granted."""
+        """Raise 42501 unless the role now has these privileges. Dropped objects use the snapshot's grants."""
         seen, newest = transaction.catalog, transaction.granted or transaction.catalog
         require_all(newest, self.place(newest).role, needs)
         if newest is not seen:
             require_all(seen, self.place(seen).role, [need for need in needs if newest.find(need[0]) is None])
 
     def fit_for_client(self, error: SqlError, catalog: Catalog) -> None:
-        """Have an error say whose rule was broken, and show nothing that this session may not read."""
+        """Add the table name and enum labels to an error, and redact values that the session may not read."""
         hide_values(error, catalog, self.database, self.bearings.role, self.user)
         name_table(error, catalog, self.database)
         error.detail = error.why = with_labels(error.detail, self.settings)
 
     def is_leased(self) -> bool:
-        """Whether this node's copy is as new as can be; behind what was computed from it, that is to be asked again."""
+        """Return whether a read lease shows this node's copy to be current. Check again after computing a result."""
         return self.bearings.read_level != QUORUM and self.shared.access.is_newest()
 
     def moment(self, statement_us: int) -> Moment:
-        """What functions are told of a statement that began then."""
+        """Build the context that SQL functions see in a statement that began at `statement_us`."""
         user, database = self.bearings.role, getattr(self.catalog.find(self.database), "name", "")
         settings, path = self.settings.within(self.began_us), self.bearings.search_path
         return Moment(settings, self.began_us, statement_us, user, database, path, self.random, Asked(self))
 
     def _present(self) -> Moment:
-        """For names that are asked for outside of a statement: a result is written, a parameter is read."""
+        """Build a function context for name lookups outside a statement, as when encoding results or parameters."""
         return self.moment(0)
 
     # --- the transaction --------------------------------------------------------------------------------------
 
     def own_transaction(self) -> Transaction:
-        """The transaction that a statement belongs to."""
+        """Return the current transaction, starting an implicit one if there is none."""
         if self.transaction is None:
             self.transaction = self.new_transaction(self.known_catalog())
         return self.transaction
 
     def new_transaction(self, known: Catalog | None = None) -> PromptTransaction:
-        """One that begins with the statement that is executed."""
+        """Create a transaction whose start time is that of the current statement."""
         self.began_us, self.has_own = self.statement_us, False
         catalog = known or self.shared.catalogs.newest or self.stored_catalog()
         made = PromptTransaction(self.tools, catalog, self.bearings.isolation, self.bearings.is_read_only)
@@ -269,7 +268,7 @@ class SessionState:
         return made
 
     def begun(self) -> Transaction:
-        """The transaction that a command belongs to, which begins in it as a statement does."""
+        """Start a utility statement in the current or a new transaction, and return the transaction."""
         began_us = now_us()
         transaction = self.own_transaction()
         transaction.begin_statement(self.stored_catalog())

@@ -1,4 +1,4 @@
-"""PREPARE, EXECUTE, DEALLOCATE and DISCARD: statements under names."""
+"""PREPARE, EXECUTE, DEALLOCATE and DISCARD: the commands for named prepared statements."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 def named(state: SessionState, name: str) -> Prepared:
-    """The prepared statement of this name; raises 26000 if there is none."""
+    """Return the prepared statement with this name, or raise 26000."""
     prepared = state.statements.get(name)
     if prepared is None:
         raise SqlError("26000", f'prepared statement "{name}" does not exist')
@@ -89,7 +89,7 @@ def _cast_name(type_: int) -> str:
 
 
 def _place_of(position: int, listed: Sequence[str], places: Sequence[int]) -> int:
-    """Of an error in `SELECT (a)::int, (b)::text`: its place in the statement that `a` and `b` are from."""
+    """Map an error position in the generated `SELECT (a)::int, (b)::text` back to the EXECUTE statement."""
     begin = len("SELECT (")
     for text, place in zip(listed, places, strict=True):
         if position and position <= begin + len(text):
@@ -99,7 +99,7 @@ def _place_of(position: int, listed: Sequence[str], places: Sequence[int]) -> in
 
 
 def _query_with(prepared: Prepared, values: Row, settings: Settings) -> tree.Query:
-    """What a prepared query is with these values instead of its parameters."""
+    """Return a prepared query's parse tree with its parameters replaced by these values."""
     query = parse(prepared.text)
     if not isinstance(query, tree.Query):
         raise SqlError("42809", "prepared statement is not a SELECT")
@@ -143,4 +143,4 @@ async def _drop_temporary(session: SqlSession) -> None:
     for table in state.tools.temporary.tables().values():
         text = f"DROP TABLE IF EXISTS {qualified((PG_TEMP, table.name))} CASCADE"
         await session.execute(await session.prepare(text, ()), ())
-    state.notices = notices  # what goes with a table is nobody's surprise here
+    state.notices = notices  # notices about cascaded drops are of no interest here

@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from query.session.state import SessionState
 
 TO_LOCK = {"access share": "rwdD", "row share": "wdD", "row exclusive": "awdD"}
-"""Any of these privileges will do; for the other modes one that changes rows which are there."""
+"""The privileges, any one of which allows each lock mode. Other modes need UPDATE, DELETE or TRUNCATE."""
 
 OTHERS_MAY_WRITE = ("access share", "row share", "row exclusive")
 
 
 def _draft(state: SessionState, transaction: Transaction) -> Draft:
-    """To look names up in."""
+    """Return a draft of the transaction's catalog, used only to resolve names."""
     return Draft(transaction.catalog, context_of(state, state.place(transaction.catalog)))
 
 
@@ -68,7 +68,7 @@ def _constraint(draft: Draft, name: commands.Names) -> int:
 async def _look_at(
     state: SessionState, draft: Draft, transaction: Transaction, changed: Table, wanted: set[int]
 ) -> None:
-    """Raise if a constraint that could wait so far is broken: one of the table, or one that refers to it."""
+    """Raise if a constraint deferred so far is violated: one on the changed table, or a foreign key to it."""
     for table in (found for found in draft.catalog.everything(draft.context.database) if isinstance(found, Table)):
         waiting: list[Key | ForeignKey] = [*table.keys, *table.foreign_keys]
         for constraint in waiting:
@@ -81,13 +81,15 @@ async def _look_at(
 
 
 async def lock(state: SessionState, statement: commands.Lock) -> Execution:
-    """LOCK TABLE. Should somebody else change the table, the commit is refused (40001); see `execution.lapses`."""
+    """Execute LOCK TABLE. If the lock is lost and the table changes, the commit gets 40001
+    (`query.execution.lapses`).
+    """
     if state.standing is Standing.IDLE:
         raise SqlError("25P01", "LOCK TABLE can only be used in transaction blocks")
     transaction = state.own_transaction()
     if transaction.has_snapshot:
         state.begun()
-    else:  # the first query takes it, and sees what those have done whom this waits for
+    else:  # leave the snapshot to the first query, so that it sees the commits that this lock waits for
         transaction.know(state.stored_catalog())
     for name in statement.tables:
         draft = _draft(state, transaction)
@@ -102,7 +104,7 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
             return await lock(state, statement)
         transaction.holder.tables_said |= {table.oid}
         transaction.locked.rely(state.connection.sqlite)
-        if statement.mode == WRITING:  # any writer has that unnoted: a weaker one shows when it lapses
+        if statement.mode == WRITING:  # this mode is not recorded in lock layers; add a weaker one to detect its loss
             state.tools.locks.tables.give(transaction.holder, table.oid, "row share")
         if statement.mode not in OTHERS_MAY_WRITE:
             transaction.lock([table.oid])
@@ -110,7 +112,7 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
 
 
 def _as_violated(step: Verify, key: Key) -> Verify:
-    """A key that is looked at late is broken by rows, and not by its index."""
+    """Make a deferred key's validation step report a duplicate key, instead of a failed index build."""
     what = f'duplicate key value violates unique constraint "{key.name}"'
     refusal = SqlError("23505", what, fields=step.refusal.fields)
     return replace(step, refusal=refusal, wrong="already exists.")

@@ -1,8 +1,8 @@
-"""The types that a client is told of a new statement, and by which its values are read.
+"""Ensure that the parameter and result types described to a client are current.
 
-This node may lag, and somebody may be about to commit other types. A statement with a name keeps its types for good, so
-it makes sure of them, once, as PostgreSQL's Parse does by its locks. One without a name asks nobody: should its types
-turn out to be old, it is refused (40001), and the next try parses it anew.
+This node may lag, and another transaction may be about to commit a type change. A named prepared statement keeps its
+types, so it verifies them once, as PostgreSQL's Parse does with its locks. An unnamed one skips that check: if its
+types prove stale it fails with 40001, and the retry parses it again.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
-    """What was just understood, with the types that hold behind all definitions that were begun by now."""
+    """Wait for type changes in progress on a new statement's tables, and prepare it again if the catalog changed."""
     assert isinstance(prepared, PreparedStatement), "this session has made it"
     state, relations = session.state, prepared.relations
     has_inferred = prepared.parameter_types != prepared.types
@@ -36,26 +36,29 @@ async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
         return prepared
     if state.bearings.read_level not in NEWEST and (prepared.plan.only_reads or prepared.reads_away):
         return prepared
-    if not (was_active := state.is_active):  # else its wait would count as the client's idleness
+    if not (was_active := state.is_active):  # otherwise the wait would count as idle time
         state.statement, state.is_active = prepared.text, True
     try:
         await wait_for_types(state, relations)
     finally:
         state.is_active = was_active
-    if (has_inferred or has_enum) and state.transaction is not None:  # it may be unable to see them
+    if (has_inferred or has_enum) and state.transaction is not None:  # its snapshot may hide the new types
         seen, newest = state.transaction.stored, state.tools.short_reads.newest_catalog()
         if any(is_retyped(seen.find(oid), newest.find(oid)) for oid in relations):
             raise other_types()
     if state.catalog is prepared.catalog:
         return prepared
-    notices = list(state.notices)  # they are told once
+    notices = list(state.notices)  # do not send the notices twice
     again = await session.prepare(prepared.text, prepared.types)
     state.notices = notices
     return again
 
 
 async def wait_for_types(state: SessionState, relations: Iterable[int]) -> None:
-    """Know the newest definitions, when nobody is at the types of these. No lock is kept; raises as `take_table`."""
+    """Wait until no transaction is changing these relations' column types, then load the latest catalog.
+
+    No lock is kept. Raises as `take_table`.
+    """
     locks, own = state.tools.locks, state.transaction
     if locks.tables:
         transaction = own or state.new_transaction()

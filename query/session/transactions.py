@@ -1,4 +1,4 @@
-"""BEGIN, COMMIT, ROLLBACK and savepoints, and how a transaction ends that has no block around it."""
+"""BEGIN, COMMIT, ROLLBACK and savepoints, and the end of implicit transactions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def require_alone(state: SessionState, what: str) -> None:
-    """Raise 25001 if a statement of this name is part of something larger."""
+    """Raise 25001 if the statement named `what` runs inside a transaction block or a pipeline."""
     if state.standing is not Standing.IDLE:
         raise SqlError("25001", f"{what} cannot run inside a transaction block")
     if state.transaction is not None:
@@ -45,7 +45,7 @@ def _open(state: SessionState, modes: commands.Modes) -> None:
     if last is None or last[0] is not state.parameters or last[1] != modes:
         last = state.last_begun = state.parameters, modes, state.parameters.begun(modes)
     state.before = state.parameters
-    if state.before_alone is not None:  # what its series has set counts for `has_set`
+    if state.before_alone is not None:  # a SET earlier in the implicit transaction counts for `has_set`
         state.before, state.before_alone, state.last_begun = state.before_alone, None, None
     state.set(last[2])
     take_modes(state)
@@ -53,7 +53,7 @@ def _open(state: SessionState, modes: commands.Modes) -> None:
 
 
 def set_modes(state: SessionState, statement: commands.SetTransaction, *, is_alone: bool) -> Execution:
-    """SET TRANSACTION, and SET SESSION CHARACTERISTICS."""
+    """Execute SET TRANSACTION or SET SESSION CHARACTERISTICS."""
     if not statement.for_session and is_alone:
         state.notices.append(Notice("WARNING", "25P01", "SET TRANSACTION can only be used in transaction blocks"))
         return Said("SET")
@@ -85,7 +85,7 @@ async def commit(state: SessionState, statement: commands.Commit) -> Execution:
 
 
 def has_set(state: SessionState) -> bool:
-    """Whether something was set in this transaction block, or holds for it alone."""
+    """Return whether a parameter was set in this transaction block, or is local to it."""
     return state.last_begun is None or state.parameters is not state.last_begun[2] or bool(state.before.local)
 
 
@@ -111,7 +111,7 @@ def _nothing_to_end(state: SessionState, verb: str, statement: commands.Commit |
 
 
 def savepoint(state: SessionState, statement: commands.Savepoint | commands.Release | commands.RollbackTo) -> Execution:
-    """SAVEPOINT, RELEASE and ROLLBACK TO."""
+    """Execute SAVEPOINT, RELEASE or ROLLBACK TO."""
     transaction = state.transaction
     if transaction is None or state.standing is Standing.IDLE:
         word = {commands.Savepoint: "SAVEPOINT", commands.Release: "RELEASE SAVEPOINT"}
@@ -123,7 +123,7 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
             return Said("SAVEPOINT")
         case commands.Release():
             before = transaction.release(statement.name)
-            if transaction.is_read_only:  # unlike all else that was set, that ends with its savepoint
+            if transaction.is_read_only:  # unlike other settings, READ ONLY ends with its savepoint
                 state.set(state.parameters.with_modes(before.modes, for_session=False))
                 take_modes(state)
             return Said("RELEASE")
@@ -140,7 +140,7 @@ def savepoint(state: SessionState, statement: commands.Savepoint | commands.Rele
 
 
 async def finish(state: SessionState) -> None:
-    """Commit what was done outside of a transaction block, or raise."""
+    """Commit the current transaction, unless a transaction block is still open."""
     if state.standing is not Standing.IDLE:
         return
     if state.transaction is not None:
@@ -156,12 +156,12 @@ async def finish(state: SessionState) -> None:
             state.fit_for_client(error, transaction.catalog)
             raise transaction.timing.as_race(error) from None
         if transaction.catalog is not transaction.stored:
-            state.stored_catalog()  # so that all sessions here know at once
+            state.stored_catalog()  # refresh the catalog that this process's sessions share
     _end_alone(state, is_kept=True)
 
 
 def fail(state: SessionState) -> None:
-    """An error was told to the client: undo what `finish` would commit; a transaction block has failed."""
+    """Handle an error sent to the client: roll back an implicit transaction, or mark the block as aborted."""
     state.untold = None
     if state.standing is Standing.IDLE:
         abandon(state)
@@ -175,7 +175,7 @@ def fail(state: SessionState) -> None:
 
 
 def abandon(state: SessionState) -> None:
-    """Nothing that the transaction has done is left."""
+    """Roll back the current transaction, and close its cursors and open query."""
     cursors.end(state)
     away.drop_held(state)
     if state.reading is not None:
@@ -187,7 +187,7 @@ def abandon(state: SessionState) -> None:
 
 
 def _end_alone(state: SessionState, *, is_kept: bool) -> None:
-    """A series outside of a transaction block has ended: what it has set stays, or goes with it."""
+    """Keep or undo the parameters that an implicit transaction has set, when it ends."""
     if state.before_alone is not None:
         before, state.before_alone = state.before_alone, None
         state.set(state.parameters.ended() if is_kept else before)

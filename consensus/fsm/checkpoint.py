@@ -1,20 +1,19 @@
-"""Brings the write-ahead log of a state file into the file, so that a start can tell whether what it finds is whole.
+"""Checkpoints a state file's write-ahead log (WAL) so that startup can detect an inconsistent file.
 
-Writers never wait for the disk (`synchronous=OFF`): that alone would be safe, for the group's log has all they write,
-if a crash just took some of the end away. But a part of SQLite's write-ahead log (`-wal`) may already be copied into
-the file when the disk loses, or garbles, that very part. SQLite takes the first frame that is no good for the end of
-the log. What opens then is no state that ever was: new pages from the file, and over them old ones from what is left of
-the log. Each of them is sealed as it should be, and `integrity_check` says ok (seen in 1 of 300 flipped
-bits).
+Writers never sync (`synchronous=OFF`). The Raft log holds all their changes, so this would be safe if a crash only lost
+the WAL's tail. But the disk may lose or corrupt frames that were already copied into the file, and SQLite treats the
+first bad frame as the end of the WAL. The result mixes new pages from the file with old pages from the remaining WAL.
+Every page still authenticates and `integrity_check` passes (seen in 1 of 300 flipped bits).
 
-So before the log is copied it is made durable, and a *mark* beside the file notes durably which part of it is needed
-from then on. When the file is durable with all of it, another mark says so, and only then may SQLite begin the log
-anew. Who opens the file compares: either the log still has what it must have, or the file has it, or it is known to be
-damaged. While somebody reads an older state SQLite copies nothing newer than that: what is settled is then both, the
-file and the log with its mark. So a reader holds up nobody, but the log grows.
+So a checkpoint first syncs the WAL and durably records, in a *marker* beside the file, which frames are required. Once
+the file is synced with all of them, a second marker records that, and only then may SQLite reset the WAL. On opening,
+either the WAL or the file has the marked changes, or the file is known to be damaged.
 
-    00000001.mark    two slots, 4 KiB apart, written in turn: one that is cut short leaves the one before it
-        magic 4 | format 2 | finished 2 | number 8 | changes 8 | frames 8 | salt of the log 8 | crc 4
+SQLite copies no frames newer than the oldest open reader. The durable state is then the file plus the marked WAL, so a
+reader blocks nothing but makes the WAL grow.
+
+    00000001.mark    two slots, 4 KiB apart, written alternately so that a torn write leaves the previous marker
+        magic 4 | format 2 | finished 2 | number 8 | changes 8 | frames 8 | WAL salt 8 | crc 4
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ MARK = ".mark"
 LOG, LOG_INDEX = "-wal", "-shm"
 
 TRIES = 10
-"""To begin reading between two transactions of the writer, which take less time than what lies between them."""
+"""Attempts to start a read between two write transactions, which are shorter than the gaps between them."""
 
 UNKNOWN = -1
 
@@ -46,55 +45,55 @@ _FORMAT = 1
 _MARK = struct.Struct("<4sHHQQQ8s")
 _CRC = struct.Struct("<I")
 _SLOT_BYTES = 4096
-"""What a disk writes at a time: one slot is not in danger while the other is written."""
+"""One disk block, so that writing one marker slot cannot corrupt the other."""
 
 _LOG_EDGE_BYTES = 4 * 1024 * 1024
-"""At one end of the log or the other the writer goes on, and must not have to read first."""
+"""Bytes left in the page cache at each end of the WAL, where the writer continues and must not wait for a read."""
 
 _SALT = slice(16, 24)
-"""Of the write-ahead log's header. Source: sqlite.org/walformat.html, section 2.1; it is another after each reset."""
+"""The salt in the WAL header, which changes at each reset. Source: sqlite.org/walformat.html, section 2.1."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """Up to the transaction `changes`, the log is being copied into the file, or was."""
+    """A checkpoint marker: the WAL up to transaction `changes` is being, or has been, copied into the file."""
 
     is_finished: bool
-    number: int  # of this mark
+    number: int  # the marker's sequence number
     changes: int
-    frames: int = 0  # of the log that hold it; 0 once it is finished
-    salt: bytes = bytes(8)  # of that log
+    frames: int = 0  # WAL frames up to that transaction; 0 once finished
+    salt: bytes = bytes(8)  # identifies that WAL
 
 
 NO_MARK = Mark(True, 0, 0)
-"""The file is new, and nothing was ever copied into it."""
+"""The marker of a new file that has never been checkpointed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """What a power cut leaves, whatever else it takes."""
+    """The result of a checkpoint: the state that is guaranteed to survive a power loss."""
 
     head: Head
-    is_copied: bool  # into the file; else the log is needed as well, because somebody still reads an older state
+    is_copied: bool  # the file has it all; else the WAL is needed too, because a reader holds an older snapshot
 
 
 def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
-    """Make the state durable as it is now. Takes some syncs: for a thread. Writers go on meanwhile.
+    """Checkpoint the file, making its current state durable. Run it in a thread, because it syncs; writers continue.
 
     Args:
-        disk: The folder in which the file lies.
-        path: Of the file.
-        key: Its key.
+        disk: The directory that contains the file.
+        path: The state file.
+        key: Its encryption key.
 
     Returns:
-        What is durable and checked. None: nothing more than before, for the writer never paused.
+        The state that is now durable, or None if there was no progress because the writer never paused.
 
     Raises:
-        DamagedError, DiskError, NoSpace: See `sealed_sqlite.told`.
+        DamagedError, DiskError, NoSpace: See `consensus.fsm.sealed_sqlite.failure`.
     """
     with (
         told(str(path)),
-        closing(connect(str(path), key)) as reader,  # while it reads, SQLite begins no new log
+        closing(connect(str(path), key)) as reader,  # its read transaction stops SQLite from resetting the WAL
         closing(connect(str(path), key)) as worker,
     ):
         read_head(worker)
@@ -107,7 +106,7 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
             return Settled(head, is_copied=True)
         if copied < frames:
             sync(str(path.with_name(path.name + LOG)))
-            disk.sync_folder()  # the log may have been made just now
+            disk.sync_folder()  # the WAL may have just been created
             mark = Mark(False, mark.number + 1, head.changes, frames, _salt(disk, path))
             _write_mark(disk, path, mark)
             _, copied = _log_of(worker, apsw.SQLITE_CHECKPOINT_PASSIVE)
@@ -116,25 +115,25 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
         sync(str(path))
         try:
             _write_mark(disk, path, Mark(True, mark.number + 1, head.changes))
-        except NoSpace as error:  # a slot has its space; without the mark the log must not be begun anew
+        except NoSpace as error:  # slots are preallocated; without the marker the WAL must not be reset
             raise DiskError(f"cannot record the checkpoint of {path}", why=str(error), hint=AFTER_A_FAILURE) from error
         _forget_log(path)
         return Settled(head, is_copied=True)
 
 
 def _forget_log(path: Path) -> None:
-    """Have the system free the pages of a long log here: else the writer waits for that when he begins it anew."""
+    """Evict a long WAL from the page cache now, so that the writer does not wait for that when it resets the WAL."""
     if FORGOTTEN is not None:
-        with suppress(OSError), path.with_name(path.name + LOG).open("rb") as log:  # it is a hint
+        with suppress(OSError), path.with_name(path.name + LOG).open("rb") as log:  # best effort
             size = os.fstat(log.fileno()).st_size - 2 * _LOG_EDGE_BYTES
             if size > 0:
                 os.posix_fadvise(log.fileno(), _LOG_EDGE_BYTES, size, FORGOTTEN)
 
 
 def shorten_log(path: str, key: bytes) -> bool:
-    """Give back the disk space of a log that was settled as a whole; False: somebody still reads of it.
+    """Truncate a fully checkpointed WAL. Return False if a reader still uses it.
 
-    Else the next writer does that when he begins the log anew, and waits 50 ms for it if the log was a long one.
+    Otherwise the next writer truncates it, which takes 50 ms for a long WAL.
     """
     with told(path), closing(connect(path, key)) as connection:
         connection.set_busy_timeout(0)
@@ -142,20 +141,20 @@ def shorten_log(path: str, key: bytes) -> bool:
 
 
 def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:
-    """Open the file, and see that its write-ahead log has not lost what it must still have.
+    """Open a state file and verify it and its WAL against the checkpoint marker.
 
     Args:
-        disk: The folder in which the file lies.
-        path: Of the file.
-        key: Its key.
+        disk: The directory that contains the file.
+        path: The state file.
+        key: Its encryption key.
 
     Raises:
-        DamagedError: It has.
+        DamagedError: Changes that the marker requires are missing.
     """
     mark = _read_mark(disk, path)
     connection = connect(str(path), key)
     if mark.is_finished and read_head(connection).changes < mark.changes:
-        # The file has all that was settled, under a damaged log. What that log had on top, the group's log has too.
+        # A damaged WAL hides a fully checkpointed file. Drop the WAL; its later changes are in the Raft log.
         connection.close()
         for name in (path.name + LOG, path.name + LOG_INDEX):
             disk.remove(name)
@@ -179,7 +178,7 @@ def _check(disk: Disk, path: Path, connection: apsw.Connection, mark: Mark) -> N
 
 
 def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[Head, int, int] | None:
-    """What the reader sees from now on, how many frames of the log that takes, and how many are in the file."""
+    """Start a read transaction; return its header, its WAL frame count and the frames already checkpointed."""
     for _ in range(TRIES):
         before, _ = _log_of(worker)
         reader.execute("BEGIN")
@@ -192,10 +191,10 @@ def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[He
 
 
 def _log_of(worker: apsw.Connection, mode: int = apsw.SQLITE_CHECKPOINT_NOOP) -> tuple[int, int]:
-    """How many frames the log has, and how many of them are in the file, once this kind of checkpoint is done.
+    """Run a checkpoint in `mode`, and return the WAL's total and checkpointed frame counts.
 
-    `UNKNOWN`, and nothing is done, if the writer is noting at this very moment that there are more: SQLite calls the
-    file busy then, and does not wait. It takes a hundred bytes' time, but whoever writes all day is met there.
+    Returns `UNKNOWN` and does nothing if the writer is updating the WAL index, because SQLite then reports busy without
+    waiting. That update is only about a hundred bytes, but collisions happen under constant writes.
     """
     try:
         return worker.wal_checkpoint(mode=mode)
@@ -233,7 +232,7 @@ def _write_mark(disk: Disk, path: Path, mark: Mark) -> None:
 
 
 def _read_mark(disk: Disk, path: Path) -> Mark:
-    """The newest whole one."""
+    """Return the newest checkpoint marker with a valid checksum."""
     name = path.stem + MARK
     if name not in disk.list():
         return NO_MARK

@@ -1,7 +1,7 @@
-"""While entries come in a stream and nobody reads beside the writer, many of them are one transaction of the file.
+"""Merges a stream of entries into one SQLite transaction while no other connection is reading.
 
-An entry lasts because it is in the group's log; SQLite's COMMIT only shows it to other connections. For one small row
-that writes five pages, which all have to reach the disk later, in the way of the log (docs/design/sql.md).
+The Raft log makes an entry durable; SQLite's COMMIT only makes it visible to other connections. Committing one small
+row writes five pages, which later compete with the Raft log for the disk (docs/design/sql.md).
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from consensus.fsm.sqlite_state import SqliteState
 from mesh.loop.clock import reader
 
 DEFERRED_S = 0.1
-"""So long a commit is put off at most; entries with longer pauses between them are no stream."""
+"""The longest that a commit is deferred. Entries further apart than this are committed individually."""
 
 
 class DeferredCommits:
-    """Decides for one state which commits can wait, and sees to it that they follow.
+    """Decides which commits of a state file can be deferred, and flushes them later.
 
     Args:
-        state: Whose commits.
-        has_room: Whether the disk will take what is put off: answers that were given cannot be taken back.
+        state: The state file.
+        has_room: Whether the disk has space for deferred changes, whose results cannot be taken back once returned.
     """
 
     def __init__(self, state: SqliteState, has_room: Callable[[], bool]) -> None:
@@ -34,16 +34,16 @@ class DeferredCommits:
         self._deferred = trio.Event()
 
     def show(self) -> None:
-        """Somebody is about to read by another connection, and has to see all that was applied. Raises as `flush`."""
+        """Commit deferred changes, so that another connection sees all applied entries. Raises as `flush`."""
         self._state.flush()
 
     def show_until(self, until: float) -> None:
-        """As `show`; and until then, by trio's clock, he reads without asking."""
+        """Commit deferred changes, and defer no more until the trio time `until`, so that readers need not ask."""
         self._read_until = until
         self._state.flush()
 
     async def run(self) -> None:
-        """Until cancelled; without it nothing is put off. Raises as `SqliteState.flush`."""
+        """Enable deferral and flush periodically until cancelled. Raises as `SqliteState.flush`."""
         self._state.may_defer = self._may_defer
         try:
             while True:
@@ -53,7 +53,7 @@ class DeferredCommits:
                 self._state.flush()
         finally:
             self._state.may_defer = lambda: False
-            self._state.flush()  # a thread that settles may wait for it
+            self._state.flush()  # a checkpoint thread may be waiting for this commit
 
     def _may_defer(self) -> bool:
         now = self._now()

@@ -1,4 +1,4 @@
-"""An entry that is applied bit by bit, with turns of the loop in between: all of it is one transaction of the file."""
+"""Applies a long-running entry in steps within one SQLite transaction, yielding to the event loop between them."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from consensus.ledger.ledger_facts import Context
 
 
 class _TakenBack(Exception):
-    """Undoes a batch."""
+    """Raised into a batch to roll it back."""
 
 
 class LongEntry:
-    """Has a batch of the state from now on, until `go_on` gives a result or raises, or until `break_off`.
+    """An entry being applied in steps. It holds a transaction until `go_on` finishes or `break_off` is called.
 
     Args:
-        state: Which it changes.
-        context: Of the entry.
-        steps: Do it.
-        note: Writes down that it is done, within the same batch.
+        state: The state file that the entry changes.
+        context: The entry's context.
+        steps: A generator that applies the entry.
+        note: Records the entry's result in the same transaction.
     """
 
     def __init__(
@@ -38,10 +38,10 @@ class LongEntry:
         self._batch.__enter__()
 
     def go_on(self, stint_s: float) -> Result | None:
-        """Work for about so long; with 0, do one step, whatever the clock says, and use no thread.
+        """Apply steps for about `stint_s` seconds; with 0, apply exactly one step and commit without a thread.
 
         Returns:
-            None if there is more to do. Unless the result is `Done`, nothing is left of the entry.
+            The result, or None if work remains. Any result but `Done` means that the entry was rolled back.
         """
         try:
             if self._result is None:
@@ -69,7 +69,7 @@ class LongEntry:
         return None
 
     def break_off(self) -> bool:
-        """Take back what was done, unless only its commit is left; returns whether the file has the entry."""
+        """Roll the entry back, unless only its commit remains. Return whether it was committed."""
         if isinstance(self._result, Done):
             self._batch.__exit__(None, None, None)
             return True

@@ -1,4 +1,4 @@
-"""One transaction in each stored part for all entries that are applied together."""
+"""Groups entries that are applied together into one transaction per state file."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from consensus.fsm.parts import StoredPart
 
 
 class PartBatch:
-    """Entries that are applied together, and the parts that were told something among them. Mostly there are none, and
-    it is entered with each row of changes: so it is made once, and does nothing then."""
+    """A context that holds one transaction for each file-backed sub-state-machine that a batch of entries touches.
+
+    It is entered for every batch and most touch none, so one instance is reused and transactions open lazily.
+    """
 
     def __init__(self) -> None:
         self._is_open = False
@@ -27,7 +29,7 @@ class PartBatch:
             self.end(kind, error, trace)
 
     def begin(self, part: StoredPart) -> None:
-        """This part is told something now."""
+        """Open a transaction for a sub-state-machine that is about to apply an entry, if it has disk space."""
         if self._is_open and part.name not in self._parts and part.has_room:
             self._parts[part.name] = batch = part.batch()
             batch.__enter__()
@@ -38,7 +40,7 @@ class PartBatch:
         error: BaseException | None = None,
         trace: TracebackType | None = None,
     ) -> None:
-        """All that was told is written."""
+        """Commit the open transactions, or roll them back if `error` is given."""
         parts, self._parts = self._parts, {}
         with ExitStack() as stack:
             for batch in parts.values():

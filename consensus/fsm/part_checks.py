@@ -1,9 +1,8 @@
-"""Whether all nodes have the same in the files of stored parts.
+"""Periodic consistency check of the state files across nodes.
 
-The log makes them equal; a bug, a disk, or somebody's hand in a file may make them different, and no checksum tells. So
-now and then the leader has an entry written that means nothing but "look": each node takes the digest of its state as
-it is at that entry, in the background, and asks the others for theirs. Whoever stands against a majority is wrong,
-throws its file away, and fetches another.
+A bug, a bad disk or a manual edit can make replicas diverge without failing any checksum. So the leader periodically
+commits a check entry. Each node computes a digest of its state at that entry in the background and compares it with its
+peers' digests. A node that disagrees with the majority discards its file and fetches a copy.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ from mesh.versioned import Codec
 CHECK_EVERY_S = 3600.0
 
 DIGEST_S = 600.0
-"""For the slowest disk to read all of its state."""
+"""Timeout for a peer's digest: long enough for the slowest disk to read the whole state."""
 
 PROPOSE_S = 10.0
 
 WAIT_S = 60.0
-"""For a node that has not come by the entry yet. One that fetched its file meanwhile never will."""
+"""How long a digest request waits for this node to apply the check entry, which it skips if it fetches a newer file."""
 
 DIGESTS = Codec()
 
@@ -43,7 +42,7 @@ DIGESTS = Codec()
 @DIGESTS.message("part.ask-digest")
 @dataclass(frozen=True, slots=True)
 class AskDigest:
-    """What was the digest of this part at this entry? Waits for it."""
+    """Requests a sub-state-machine's digest at a check entry. The peer replies once it has computed the digest."""
 
     part: str
     index: int
@@ -52,7 +51,7 @@ class AskDigest:
 @DIGESTS.message("part.digest")
 @dataclass(frozen=True, slots=True)
 class Digest:
-    digest: bytes  # the version of the tables, a colon, the digest of their rows
+    digest: bytes  # the schema version, a colon, and the digest of the rows
 
 
 DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
@@ -60,7 +59,7 @@ DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, 
 
 @dataclass(slots=True)
 class _Looked:
-    """The last look at one part."""
+    """The latest consistency check of one sub-state-machine."""
 
     index: int = 0
     digest: bytes = b""
@@ -68,16 +67,16 @@ class _Looked:
 
 
 class PartChecks:
-    """One task for the life of the daemon.
+    """The background task that compares this node's state files with its peers' by digest.
 
     Args:
         me: This node.
-        ledger: Whose parts they are.
-        peers: How others are asked.
-        server: Where the method is registered.
-        diverged: Told of a part that is another one here than with most, and why.
-        groups: Whose parts they are as well.
-        check_every_s: How often a leader has all look.
+        ledger: The cluster-state group, whose state files are checked.
+        peers: Sends requests to other nodes.
+        server: Where the RPC method is registered.
+        diverged: Called with a sub-state-machine that differs from the majority, and an explanation.
+        groups: Further Raft groups whose state files are checked.
+        check_every_s: How often a leader proposes a check.
     """
 
     def __init__(
@@ -98,12 +97,12 @@ class PartChecks:
         self._check_every_s = check_every_s
         self._groups = groups
         self._looked: dict[str, _Looked] = {}
-        self._has_looked = trio.Event()  # at some part, since somebody waited for that
+        self._has_looked = trio.Event()  # set and replaced whenever a check starts
         self._threads = trio.CapacityLimiter(1)
         server.register(DIGEST, self._serve)
 
     async def run(self) -> None:
-        """Look when a log says so, until cancelled."""
+        """Compare digests whenever a check entry is applied, until cancelled."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             nursery.start_soon(self._have_all_look)
             nursery.start_soon(self._follow_groups, nursery)
@@ -117,7 +116,7 @@ class PartChecks:
             await news.wait()
 
     def _parts(self) -> dict[str, tuple[StoredPart, Ledger | HostedGroup]]:
-        """By name, each with whose it is."""
+        """Return each file-backed sub-state-machine with its Raft group, by name."""
         hosted = () if self._groups is None else self._groups.hosted.values()
         return {
             **{name: (part, self._ledger) for name, part in self._ledger.state.stored_parts.items()},
@@ -137,18 +136,18 @@ class PartChecks:
             await trio.sleep(self._check_every_s)
             for part, log in self._parts().values():
                 if log.is_leader and part.applied:
-                    with suppress(FreecloudError):  # the next one will do
+                    with suppress(FreecloudError):  # the next round retries
                         await self.propose(part.name)
 
     async def propose(self, part: str) -> None:
-        """Have all nodes compare this part now. Raises as `Ledger.propose`."""
+        """Make all nodes compare their digests of a sub-state-machine now. Raises as `Ledger.propose`."""
         _, log = self._parts()[part]
         await log.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
 
     async def _compare(self, part: StoredPart, looked: _Looked, view: PartView) -> None:
         try:
             looked.digest = await trio.to_thread.run_sync(view.take_digest, limiter=self._threads)
-        except DamagedError as error:  # it reads what nobody else does
+        except DamagedError as error:  # the digest reads pages that nothing else does
             part.discard(error)
             return
         looked.done.set()
@@ -157,10 +156,10 @@ class PartChecks:
         others = [node_id for node_id, member in members.items() if member.trusted and node_id != self._me]
 
         async def ask(node_id: NodeId) -> None:
-            with suppress(FreecloudError):  # it is away, or past it: the others will do
+            with suppress(FreecloudError):  # the peer is down or past this check; the others suffice
                 deadline = trio.current_time() + DIGEST_S
                 answer = await self._peers.call(node_id, DIGEST, AskDigest(part.name, looked.index), deadline=deadline)
-                if answer.digest.partition(b":")[0] == looked.digest.partition(b":")[0]:  # else of another program
+                if answer.digest.partition(b":")[0] == looked.digest.partition(b":")[0]:  # same schema version
                     found[answer.digest] += 1
 
         async with trio.open_nursery() as nursery:
@@ -172,7 +171,7 @@ class PartChecks:
             self._diverged(part, why)
 
     async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
-        """The asker may have come by the entry a moment before this node."""
+        """Return the local digest at a check entry, waiting if the requester reached that entry first."""
         with trio.move_on_after(WAIT_S):
             while (looked := self._looked.get(ask.part, _Looked())).index < ask.index and ask.part in self._parts():
                 await self._has_looked.wait()

@@ -1,7 +1,7 @@
-"""The files of stored parts on their way from node to node, for whoever has none, or a damaged one (see `parts`).
+"""Transfers state files to nodes whose own are missing or damaged (see `consensus.fsm.parts`).
 
-Anybody gives a copy that has had the entry which the asker's is to have had. It is as of then, and may be ahead of the
-asker's ledger. What breaks off goes on where it was, while the other side holds on to that copy.
+Any node whose file has applied the requested entry can serve a copy. The copy is taken at request time, so it may be
+ahead of the requester's log. An interrupted transfer resumes at its offset while the sender still holds that copy.
 """
 
 from __future__ import annotations
@@ -35,37 +35,37 @@ from mesh.rpc.server import Caller, Method, Shape
 from mesh.versioned import Codec, Limits
 
 PIECE_BYTES = 256 * 1024
-"""Small, so that it shares a thin link with entries and heartbeats; and no more than this is sent twice."""
+"""Chunk size; small, so that entries and heartbeats get through on a slow link and a retry resends little."""
 
 PARTS = Codec(Limits(bytes_max=PIECE_BYTES))
 
 PIECE_S = 30.0
-"""For one piece: over the thinnest link that anybody should want."""
+"""Timeout for one chunk, sized for the slowest usable link."""
 
 RETRY_S = 0.5
 STALL_S = 60.0
-"""Without a byte for so long another node is asked."""
+"""A transfer that makes no progress for this long moves on to another node."""
 
 KEEP_S = 60.0
-"""A copy that nobody asks for is let go after this time: it takes as much room as the part."""
+"""An outgoing copy is deleted after this long without a request, because it is as large as the state file."""
 
 COPIES_MAX = 2
 
 FOREIGN = "part.foreign"
 
 SETTLE_EVERY_S = 5.0
-"""Under constant load a file is never settled to its last entry."""
+"""Minimum interval between routine checkpoints, because under constant load a file always has new changes."""
 
 
 @PARTS.message("part.ask")
 @dataclass(frozen=True, slots=True)
 class AskCopy:
-    """What stands at this offset of a copy of this part?"""
+    """Requests the chunk at `offset` of a copy of a sub-state-machine's file."""
 
     part: str
-    index: int  # of an entry that has to be in it
+    index: int  # an entry that the copy must include
     term: int
-    copy: int  # which one, as it was named; 0: any
+    copy: int  # the copy's id from an earlier response; 0 for any
     offset: int
 
 
@@ -91,15 +91,15 @@ COPY = Method(
 
 
 class PartCopies:
-    """Gives copies, and fetches those that are wanted here.
+    """Serves copies of state files, fetches those missing on this node, and runs their checkpoints.
 
     Args:
-        parts: Those of the ledger that are stored, by name.
-        peers: How others are asked.
-        server: Where the method is registered.
-        sources: Whom to ask.
-        epoch: Of the ledger here.
-        complete: Told when nothing is wanted any more.
+        parts: The file-backed sub-state-machines, by name.
+        peers: Sends requests to other nodes.
+        server: Where the RPC method is registered.
+        sources: Returns the peers to fetch from.
+        epoch: Returns the local log's epoch.
+        complete: Called when no file is missing any more.
     """
 
     def __init__(
@@ -118,22 +118,22 @@ class PartCopies:
         self._epoch = epoch
         self._complete = complete
         self._given: dict[int, _Given] = {}
-        self._before_gap: dict[tuple[NodeId, int], float] = {}  # since when who has asked for an entry before which
+        self._before_gap: dict[tuple[NodeId, int], float] = {}  # (peer, gap term) → time of its first pre-gap request
         self._numbers = itertools.count(1)
         self._making = trio.Lock()
-        self._threads = trio.CapacityLimiter(2)  # one gives, one takes: both take long
+        self._threads = trio.CapacityLimiter(2)  # one for sending and one for receiving, as both are slow
         self._nursery: trio.Nursery | None = None
         self._looked_for = trio.Event()
-        self._settle_at = 0.0  # not before
+        self._settle_at = 0.0  # earliest time of the next routine checkpoint
         self.why = ""
-        """Why nobody has given what is wanted, the last time; "" if nothing is."""
+        """Why the last attempt to fetch a missing file failed; "" if no file is missing."""
         server.register(COPY, self._serve)
 
     async def run(self) -> None:
-        """Hold what others fetch, and fetch what is wanted here, until cancelled.
+        """Hold outgoing copies, fetch missing files and run checkpoints, until cancelled.
 
         Raises:
-            DiskError: The process has to end.
+            DiskError: The process must exit.
         """
         try:
             async with trio.open_nursery() as nursery:
@@ -153,19 +153,19 @@ class PartCopies:
             self._given.clear()
 
     def look(self) -> None:
-        """Something may be wanted, or has grown; under load that is said after each change."""
+        """Wake the background task if a file is missing or may need a checkpoint. Called after every change."""
         is_time = trio.current_time() >= self._settle_at
         for part in self._parts.values():
             if is_time or part.wanted or part.is_overdue:
                 self._looked_for.set()
 
     async def settle(self) -> None:
-        """Make all parts last. Raises NoSpace; DiskError if the process has to end."""
+        """Checkpoint all state files. Raises NoSpace, or DiskError if the process must exit."""
         for part in self._parts.values():
             await self._settle(part)
 
     async def _settle(self, part: StoredPart) -> None:
-        for _ in range(2):  # beside the writer, and alone if that has left a log to be cut
+        for _ in range(2):  # first alongside the writer, then with writes paused if a long WAL needs truncating
             await trio.to_thread.run_sync(part.settle, limiter=self._threads)
             part.mind_long_log()
             if not part.is_overdue:
@@ -173,7 +173,7 @@ class PartCopies:
         self.look()
 
     async def _settle_grown(self) -> None:
-        """Now and then: else what was written would be brought into the file while the loop waits for it."""
+        """Checkpoint the files whose WAL has grown, before the event loop would have to block on doing so."""
         is_time = trio.current_time() >= self._settle_at
         for part in self._parts.values():
             if part.is_overdue or (is_time and part.is_grown):
@@ -193,10 +193,10 @@ class PartCopies:
         self._complete()
 
     async def _fetch(self, part: StoredPart, index: int, term: int) -> bool:
-        """From one after the other, until one has given all of it.
+        """Try each peer until one sends a complete copy of the state file, and return whether one did.
 
         Raises:
-            FencedError: The mesh has another history than the one that the file is wanted of.
+            FencedError: Every peer's history lacks the entry that the file must include.
         """
         sources = self._sources()
         self.why = "" if sources else "no other node is known"
@@ -217,7 +217,7 @@ class PartCopies:
         return False
 
     async def _fetch_from(self, source: NodeId, received: ReceivedPart, ask: AskCopy) -> None:
-        """All of one copy. A link that breaks is waited for; a copy that is gone is not."""
+        """Download one copy from `source`. Retry after link failures, but give up if the peer has dropped the copy."""
         until = trio.current_time() + STALL_S
         while True:
             try:
@@ -237,7 +237,7 @@ class PartCopies:
             until = trio.current_time() + STALL_S
             ask = replace(ask, copy=piece.copy, offset=received.size_bytes)
 
-    # --- giving -----------------------------------------------------------------------------------------------
+    # --- serving ------------------------------------------------------------------------------------------------
 
     async def _serve(self, caller: Caller, ask: AskCopy) -> CopyPiece:
         number = ask.copy or await self._begin(caller.node_id, ask)
@@ -249,7 +249,7 @@ class PartCopies:
         return CopyPiece(number, given.copy.size_bytes, payload)
 
     async def _begin(self, asker: NodeId, ask: AskCopy) -> int:
-        """A copy that goes far enough: one that somebody else fetches, or a new one."""
+        """Return the id of a copy that includes the requested entry, reusing another peer's copy if possible."""
         part = self._parts.get(ask.part)
         if part is None or self._nursery is None:
             raise MissingError(f"this node has no state named {ask.part!r}")
@@ -276,15 +276,18 @@ class PartCopies:
             return number
 
     def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
-        """He has some time to come by a snapshot of the new epoch: a fence would cost all groups there."""
+        """Return the error for a request for a state file that a recovery gave up.
+
+        It is retryable at first, so that the requester can get a new snapshot; fencing would reset all its groups.
+        """
         what, now = "the mesh was recovered without that state file", trio.current_time()
         since = self._before_gap.setdefault((asker, gap_term), now)
         return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 
     def _make_room(self, asker: NodeId, part: str) -> None:
-        """For a new copy: those that nobody reads give way, if they are of the same part or too many."""
+        """Delete idle outgoing copies that are of the same file or would exceed `COPIES_MAX`."""
         for number, given in list(self._given.items()):
-            given.readers.pop(asker, None)  # he fetches one at a time
+            given.readers.pop(asker, None)  # a peer fetches one copy at a time
             if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):
                 self._let_go(number)
 
@@ -306,19 +309,19 @@ class PartCopies:
 @dataclass(slots=True)
 class _Given:
     part: str
-    has: int  # this entry at least
+    has: int  # the copy includes at least this entry
     copy: PartCopy
     used: trio.Event = field(default_factory=trio.Event)
-    readers: dict[NodeId, float] = field(default_factory=dict)  # who is amid it, and when he was last given a piece
-    through: set[NodeId] = field(default_factory=set)  # who had all that it gives: if he begins again, it was no good
-    reading: int = 0  # threads
+    readers: dict[NodeId, float] = field(default_factory=dict)  # peers in mid-transfer → time of their last chunk
+    through: set[NodeId] = field(default_factory=set)  # peers that finished; if one asks again, the copy was bad
+    reading: int = 0  # reads in progress in threads
 
     @property
     def is_idle(self) -> bool:
         return not self.reading and all(at + PIECE_S <= trio.current_time() for at in self.readers.values())
 
     async def read(self, asker: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
-        """One piece; none if the disk does not give it."""
+        """Return one chunk of the copy, or b"" on a read error."""
         self.reading += 1
         try:
             payload = await trio.to_thread.run_sync(self.copy.read, offset, PIECE_BYTES, limiter=threads)
@@ -335,8 +338,8 @@ class _Given:
 
 
 class _NotThere(Exception):
-    """This source is of no use now."""
+    """The peer cannot supply the state file at the moment."""
 
 
 class _Foreign(_NotThere):
-    """It is past the entry, and had another one there."""
+    """The peer has applied a different entry at the requested index."""

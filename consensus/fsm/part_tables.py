@@ -1,4 +1,4 @@
-"""What a stored part (`sqlite_part`) asks of whoever knows what its entries mean."""
+"""The interfaces through which `consensus.fsm.sqlite_part` applies entries to a sub-state-machine's tables."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from consensus.ledger.ledger_facts import Context
 
 
 class PartTables(Protocol):
-    """What the entries of a part mean. All that it knows is in the state's tables."""
+    """The logic that applies a sub-state-machine's entries. All of its state is in SQLite tables."""
 
     def run(self, payload: bytes, context: Context) -> Result:
-        """Apply one of its entries, within a batch. A refusal changes nothing."""
+        """Apply one entry inside a transaction. A refused entry changes nothing."""
 
 
 @runtime_checkable
 class PatientTables(PartTables, Protocol):
-    """Tables that have entries which take long."""
+    """A `PartTables` that can apply long-running entries in steps."""
 
     def takes_long(self, payload: bytes) -> bool:
-        """Whether this one does; `run` is not asked for it then."""
+        """Return whether this entry must be applied with `steps` instead of `run`."""
 
     def steps(self, payload: bytes, context: Context) -> Generator[None, None, Result]:
-        """Apply it bit by bit, in a batch of its own. If it is refused all that was done is taken back."""
+        """Apply an entry step by step in its own transaction, which is rolled back if the entry is refused."""
 
     def refuse(self, payload: bytes) -> None:
-        """It was refused, and nothing of it is there; this is what it changes all the same, within another batch."""
+        """Apply, in a new transaction, the changes that a long entry makes even when it is refused and rolled back."""
 
 
 @runtime_checkable
 class GaplessTables(PartTables, Protocol):
-    """Tables whose entries mean something else if earlier ones are missing; see `parts.GaplessPart`."""
+    """A `PartTables` whose entries change meaning if earlier ones are lost; see `consensus.fsm.parts.GaplessPart`."""
 
     def break_off(self) -> None:
-        """Entries are lost: forget what they would have gone on with, within a batch."""
+        """Discard unfinished work that lost entries would have continued. Called inside a transaction."""

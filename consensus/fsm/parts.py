@@ -1,17 +1,17 @@
-"""State machines beside the ledger's own, in the same log: what they agree on has one order with all the rest.
+"""Sub-state-machines ("parts"), which share the cluster state's Raft log and therefore its order.
 
-A part has its own entries, which the ledger carries and does not read, and its own piece of each snapshot. It keeps the
-ledger's rules: applying is deterministic, a refusal is a result, an entry of a newer program stops the node.
+Each has its own entries, which are opaque to the cluster state, and its own section of each snapshot. The usual rules
+hold: applying is deterministic, a refusal is a result, and an entry from a newer version stops the node.
 
-A small part lies in memory, and whole in each snapshot. A *stored* one has a file, and a snapshot holds a mark of it
-alone. The file is another clock than the ledger's snapshots:
+A small sub-state-machine lives in memory and is stored whole in each snapshot. A `StoredPart` lives in a file, and a
+snapshot holds only a marker for it. The file's position can differ from the snapshot's:
 
-- It may be ahead. A node that starts again applies its log from the snapshot on, and comes by entries that the file has
-  had: the part answers them as it did then, from what it noted beside their effect. Index and term name an entry for
-  ever, so a file that had others is recognised. Until the ledger has caught up nobody is told what the file says.
-- It may be behind: the snapshot came from elsewhere, or the file was damaged. Then a copy of another node's is fetched
-  (`part_copies`), and nothing is applied until it is there. The log, and what this node has promised, are not touched.
-- Its own snapshots do not leave it behind: before one is saved, and the log cut behind it, the file is made to last.
+- It may be ahead. A restarted node replays its log from the snapshot, and the file returns recorded results for entries
+  that it has already applied. Index and term identify an entry, so a file from another history is detected. The file is
+  not exposed to readers until replay has caught up.
+- It may be behind, if the snapshot came from a peer or the file was damaged. Applying then pauses until a copy is
+  fetched (`consensus.fsm.part_copies`). The log and this node's votes are unaffected.
+- It is never behind a local snapshot, because it is checkpointed before the snapshot is saved and the log compacted.
 """
 
 from __future__ import annotations
@@ -25,183 +25,183 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import DamagedError
 
 CHECK = b""
-"""The entry by which all nodes look at a stored part at the same moment; it changes nothing (see `part_checks`)."""
+"""A no-op entry at which all nodes compute a digest of a state file (see `consensus.fsm.part_checks`)."""
 
 
 class Part(Protocol):
-    """One of them."""
+    """A sub-state-machine: it has its own entries and snapshot section in a shared Raft log."""
 
     name: str
-    """By which its entries find it; it stands in the log for ever."""
+    """Routes entries to this sub-state-machine. It is stored in the log, so it must never change."""
 
     def run(self, payload: bytes, context: Context) -> Result:
-        """Apply one of its entries; a stored part may have applied it in an earlier life.
+        """Apply one entry. A file-backed sub-state-machine may already have applied it before a restart.
 
         Raises:
-            UpgradeNeeded: It was written by a newer program.
-            NoSpace: There is no room for its effect; nothing happened, and it is to be applied again later.
-            Unfinished: The same call goes on with it.
+            UpgradeNeeded: A newer version wrote the entry.
+            NoSpace: The disk is full. Nothing changed; apply the entry again later.
+            Unfinished: Repeat the call to continue the entry.
         """
 
     def snapshot(self, at: int) -> bytes:
-        """All of its state as canonical bytes, or the mark of a stored one; b"" as long as nothing was agreed on.
+        """Return the state as canonical bytes, or a marker if it is file-backed; b"" if no entry was applied yet.
 
         Args:
-            at: The ledger's last entry. A stored part that is ahead of it tells what was so then.
+            at: The group's applied index. A file that is ahead returns its marker as of this index.
         """
 
     def check(self, payload: bytes) -> None:
         """Raise DamagedError unless `snapshot` could have written these bytes; change nothing."""
 
     def restore(self, payload: bytes) -> None:
-        """Become the state that `snapshot` spoke of; of a stored part, `wanted` tells what that takes.
+        """Restore the state from a snapshot. If the local file cannot supply that state, `wanted` is set.
 
         Raises:
-            DamagedError: The bytes are no snapshot.
+            DamagedError: The payload is not a valid snapshot.
         """
 
 
 @runtime_checkable
 class StoredPart(Part, Protocol):
-    """One whose state lies in a file. What is not said to be for a thread is for the loop alone."""
+    """A file-backed sub-state-machine. Call its methods on the event loop unless they say otherwise."""
 
     @property
     def wanted(self) -> tuple[int, int] | None:
-        """Index and term of an entry that the file should have had, and has not; None: it is as it should be."""
+        """The index and term of an entry that the file should include but lacks; None if no copy must be fetched."""
 
     def go_without(self, term: int) -> None:
-        """What is wanted is lost for good: go on with what is there, as if the entry that is `wanted` had left it so.
+        """Give up on the missing data, and treat the local file as the state at the `wanted` entry. Blocks.
 
-        It is of this term from now on, so that nobody takes what he has of it for the same. Blocks.
+        The entry is recorded under `term`, so that no node mistakes its own file for the same state.
         """
 
     def batch(self) -> AbstractContextManager[None]:
-        """All that `run` does within is one transaction. If anything is raised, the process has to end."""
+        """Return a context that makes all `run` calls in it one transaction. If it raises, the process must exit."""
 
     def is_ahead(self, applied: int) -> bool:
-        """Whether the file has had entries that are still to come, the ledger being this far.
+        """Return whether the file includes entries that log replay, now at index `applied`, has yet to reach.
 
         Raises:
-            DamagedError: The ledger is past them, and did not come by all: the file is of a history that was given up.
+            DamagedError: Replay passed an entry that only the file has, so the file is from an abandoned history.
         """
 
     @property
     def applied(self) -> int:
-        """The last entry that the file has had; 0: none."""
+        """The index of the last entry applied to the file; 0 if none."""
 
     def has(self, index: int, term: int) -> bool:
-        """Whether the file has had this entry."""
+        """Return whether the entry with this index and term was applied to the file."""
 
     @property
     def has_room(self) -> bool:
-        """Whether there is room enough for a batch: whatever found none would have to be taken back."""
+        """Whether the disk has space for a whole batch, which would be rolled back if space ran out."""
 
     @property
     def is_grown(self) -> bool:
-        """Whether so much was written since the last `settle` that it is time for one."""
+        """Whether enough was written since the last checkpoint to warrant another."""
 
     @property
     def is_overdue(self) -> bool:
-        """Whether `run` raises `Unfinished` until there was one."""
+        """Whether a checkpoint is overdue; `run` raises `Unfinished` until one has completed."""
 
     def take_view(self) -> PartView | None:
-        """The state as it was at the last `CHECK`, once; None if there was none since the last call."""
+        """Return a read view of the state at the last `CHECK` entry; None if there was none since the last call."""
 
     on_damage: Callable[[DamagedError], None]
-    """Called when the file turns out to be damaged: this start of the node has to end, the next one fetches another."""
+    """Called when the file is found to be damaged. The node must restart, and then fetches a copy."""
 
     def discard(self, error: DamagedError) -> None:
-        """Take the file for damaged."""
+        """Mark the file as damaged, so that it is replaced after a restart."""
 
     def settle(self) -> None:
-        """For a thread: have everything that was applied before this call outlast a power cut."""
+        """Checkpoint the file, so that all entries applied so far survive a power loss. Call it in a thread."""
 
     def mind_long_log(self) -> None:
-        """Behind a `settle`: be overdue if that has left work which must not be done beside a writer."""
+        """Mark another checkpoint as overdue if the last one left work that requires writes to pause."""
 
     def give(self) -> Callable[[], PartCopy]:
-        """What makes a copy as of now, in a thread: it takes long, while entries are applied.
+        """Return a function that copies the current state. It is slow: run it in a thread while applying continues.
 
-        Raises (what is returned):
-            NoSpace: There is no room for it.
+        That function raises NoSpace if the copy does not fit on the disk.
         """
 
     def receive(self) -> ReceivedPart:
-        """Where a copy from elsewhere is put, piece by piece; one at a time."""
+        """Return a sink for the chunks of a peer's copy. Only one may be open at a time."""
 
     def prepare(self, received: ReceivedPart) -> Callable[[], None]:
-        """For a thread: check a whole copy. What is returned makes it the state.
+        """Verify a fully received copy, and return a function that installs it. Call this in a thread.
 
         Raises:
-            DamagedError: It is no copy of such a part.
-            NoSpace: There is no room for it.
+            DamagedError: It is not a valid copy of this sub-state-machine.
+            NoSpace: The disk is full.
         """
 
 
 @runtime_checkable
 class MovedPart(Protocol):
-    """A stored one that older programs kept whole in their snapshots."""
+    """A file-backed sub-state-machine that older versions stored whole in their snapshots."""
 
     def move_in(self, payload: bytes, at: int) -> bytes:
-        """If a snapshot at this entry holds all of it, have its file be that. Returns the mark for `restore`."""
+        """Move the state from an old-format snapshot at index `at` into the file, and return its marker."""
 
 
 @runtime_checkable
 class GaplessPart(Protocol):
-    """A stored one that may apply nothing over a gap: after `go_without`, entries of older terms are refused.
+    """A file-backed sub-state-machine that refuses entries of older terms after a recovery gave up its data.
 
-    The log up to that term does not lead to its state then, so nobody must go on from there (`group_serving`).
+    The log before that recovery no longer reproduces its state, so no peer may catch up from there
+    (`consensus.replica.group_serving`).
     """
 
     @property
     def gap_term(self) -> int:
-        """With which its file, here or where it was copied from, last went on so; 0: never, or a file is wanted."""
+        """The term of the last recovery that gave up this file's data; 0 if none did, or the file is missing."""
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """At a start: want no more what was given up since the snapshot, if that was with one of the log's terms.
+        """Stop waiting at startup for data that a recovery gave up, if that recovery's term is among the log's.
 
-        If not, the node had ended before its epoch was open, and the old one may go on.
+        Otherwise the node stopped before the new epoch was opened, and the old epoch may continue.
         """
 
 
 class RestingPart(StoredPart, Protocol):
-    """One of a group that may sleep."""
+    """A file-backed sub-state-machine that can close its file while its Raft group is idle."""
 
     def rest(self) -> None:
-        """Close the file; whatever needs it opens it again."""
+        """Close the file; it is reopened on demand."""
 
 
 class PartView(Protocol):
-    """What a part was at one entry."""
+    """A read-only view of a sub-state-machine at one log index."""
 
     @property
     def applied(self) -> int: ...
 
     def take_digest(self) -> bytes:
-        """For a thread, once: what equal states have in common, and no other."""
+        """Return a digest that is equal only for equal states. Call it once, in a thread."""
 
 
 class PartCopy(Protocol):
-    """A copy that others fetch. It takes room on the disk until it is closed. For any thread."""
+    """A copy of a state file for peers to fetch. It uses disk space until closed, and any thread may read it."""
 
     @property
     def size_bytes(self) -> int: ...
 
     def read(self, offset: int, size_bytes: int) -> bytes:
-        """So many bytes; fewer only at its end."""
+        """Return `size_bytes` bytes from `offset`; fewer only at the end of the copy."""
 
     def close(self) -> None: ...
 
 
 class ReceivedPart(Protocol):
-    """A copy on its way here."""
+    """A copy of a state file that is being received from a peer."""
 
     @property
     def size_bytes(self) -> int:
-        """What has arrived, and where to go on."""
+        """The number of bytes received, which is also the next offset to request."""
 
     def write(self, payload: bytes) -> None:
-        """Take what follows; raises as `StoredPart.prepare`."""
+        """Append the next chunk. Raises as `StoredPart.prepare`."""
 
     def close(self) -> None:
-        """It was taken, or is of no use."""
+        """Delete the received data, after it was installed or abandoned."""

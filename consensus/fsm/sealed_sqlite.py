@@ -1,13 +1,12 @@
-"""SQLite files in which every page is sealed and checked, and what their errors mean here.
+"""Opens SQLite files whose pages are encrypted and authenticated, and translates SQLite's errors.
 
-The cipher is AEGIS-256 with a fresh nonce for each written page, in the write-ahead log as well: a page that was
-altered is never read as something else. A page cannot be told from an older one of its own; whoever relies
-on that compares digests.
+The cipher is AEGIS-256 with a fresh nonce for each page write, also in the write-ahead log, so an altered page is
+always detected. An older version of the same page is not; only comparing digests between nodes finds that.
 
-Whoever reads what another process has written since opens its pages anew. With ChaCha20-Poly1305, which older programs
-took, that is 18 µs a page, and most of what a short statement takes; with AEGIS it is 2.
+A reader must decrypt pages again after another process has written. With ChaCha20-Poly1305, which older versions used,
+that costs 18 µs per page and dominates a short statement; with AEGIS it costs 2 µs.
 
-Nothing else in consensus imports the library. It takes 2 MiB, so who uses this module imports it at first need.
+The SQLite library takes 2 MiB of memory, so import this module lazily.
 """
 
 from __future__ import annotations
@@ -26,38 +25,41 @@ from mesh.errors import DamagedError, DiskError
 KEY_BYTES = 32
 
 CACHE_BYTES = 1024 * 1024
-"""Of pages in each connection. A transaction that changes more writes some of them before its end."""
+"""Page cache size per connection. A transaction that changes more spills pages before it commits."""
 
 CIPHER, OLD_CIPHER = "aegis", "chacha20"
-"""As the library calls them; a file keeps the one that it was made with."""
+"""The library's names for the current and the legacy cipher. A file keeps the one that it was created with."""
 
 SEALING_VFS = "multipleciphers-unix"
 
 LOG_BYTES_KEPT = 0
-"""Of a write-ahead log, when it is begun anew. Its frames lie across the system's pages, so to write over one that the
-system has forgotten is to read it first: the loop stood still for that, behind whatever else the disk had to do."""
+"""The size to which the write-ahead log is truncated when it is reset.
+
+Frames straddle OS pages, so overwriting an uncached frame reads it first, which stalls the event loop on a busy disk.
+"""
 
 PATIENCE_MS = 5000
-"""Connections to one file are in each other's way for moments only: while one recovers what a crash has left."""
+"""SQLite's busy timeout. Connections block each other only briefly, while one of them recovers from a crash."""
 
 _DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.FormatError)
 _OF_THE_DISK = (apsw.IOError, apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError, apsw.BusyError)
 
 
 def connect(path: str, key: bytes, *, cache_bytes: int = CACHE_BYTES) -> apsw.Connection:
-    """Open an existing file; nothing of it is read yet, so even a wrong key is noticed later.
+    """Open an existing encrypted SQLite file.
 
-    Nothing is brought from the write-ahead log into the file but by `wal_checkpoint` (see `state_settling`).
+    Automatic checkpoints are off, so only `wal_checkpoint` changes the main file (see `consensus.fsm.checkpoint`).
     """
     return _open(path, key, cache_bytes)
 
 
 def connect_to_read(path: str, key: bytes, *, vfs: str | None = None) -> apsw.Connection:
-    """The same for another process, beside the one that writes. The file is the database `store` there; `main` and
-    `temp` can be written. Temporary files are made by `vfs`, which has to seal them; without one there are none.
+    """Open an encrypted file read-only from another process than the writer's, attached as the database `store`.
 
-    It must not come before the writer has opened the file, who alone can tell whether a crash has left it whole. It
-    keeps no lock on the file that `sync` could lose: those on the index of the write-ahead log are all that it needs.
+    `main` and `temp` are writable. `vfs` creates temporary files and must encrypt them; without it they stay in memory.
+
+    The writer must open the file first, because only it checks for crash damage. This connection needs only the locks
+    on the WAL index, so it holds none that `sync` could release.
     """
     connection = apsw.Connection(":memory:", apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI, vfs)
     try:
@@ -104,7 +106,7 @@ def _open_with(cipher: str, path: str, key: bytes, cache_bytes: int) -> apsw.Con
         connection.pragma("temp_store", "memory")
         connection.pragma("wal_autocheckpoint", 0)
         connection.pragma("journal_size_limit", LOG_BYTES_KEPT)
-        connection.pragma("synchronous", "off")  # whoever wants a file durable says so
+        connection.pragma("synchronous", "off")  # callers sync explicitly
     except apsw.Error:
         connection.close()
         raise
@@ -112,20 +114,20 @@ def _open_with(cipher: str, path: str, key: bytes, cache_bytes: int) -> apsw.Con
 
 
 def copy_into(connection: apsw.Connection, path: str, key: bytes, *, cipher: str = CIPHER) -> None:
-    """Write all that the connection sees at this moment into a new file, sealed under another key.
+    """Copy the connection's current state into a new file, encrypted with `key`.
 
-    Every page is checked on the way. Writers go on meanwhile, other threads too. The copy is not durable yet.
+    Every page is authenticated as it is read. Writers and other threads are not blocked. The copy is not synced.
     """
     connection.execute("VACUUM INTO ?", (f"file:{quote(path)}?cipher={cipher}&key=x'{key.hex()}'",), can_cache=False)
 
 
 def sync(path: str) -> None:
-    """Make durable what was written to this file.
+    """Sync a file to disk.
 
-    To close it lets go of the locks by which SQLite keeps other processes away from it. The lock of the home does that.
+    Closing the descriptor releases SQLite's POSIX locks on the file; the state directory's lock keeps others out.
 
     Raises:
-        DiskError: The process has to end.
+        DiskError: The process must exit.
     """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -140,7 +142,7 @@ def sync(path: str) -> None:
 
 @contextmanager
 def told(path: str) -> Iterator[None]:
-    """Turns what SQLite raises within into this program's errors, by `failure`."""
+    """Translate SQLite errors raised in the block into freecloud errors, using `failure`."""
     try:
         yield
     except apsw.Error as error:
@@ -148,13 +150,13 @@ def told(path: str) -> Iterator[None]:
 
 
 def failure(error: apsw.Error, path: str) -> Exception:
-    """What an error of SQLite means, in the words of `consensus.log.disk`.
+    """Translate a SQLite error into one of the errors of `consensus.log.disk`.
 
     Returns:
-        DamagedError: `damaged.state`: the file is not what was written, or the key is not its own.
-        NoSpace: The disk is full; the transaction did not happen.
-        DiskError: The process has to end.
-        The error itself: A wrong statement is a mistake in this program, and ends it.
+        DamagedError: `damaged.state`: the file is corrupt, or the key is wrong.
+        NoSpace: The disk is full; the transaction was rolled back.
+        DiskError: The process must exit.
+        The error itself: An invalid statement is a bug, and ends the process.
     """
     if isinstance(error, _DAMAGE):
         return damaged(path, str(error))
@@ -168,6 +170,6 @@ def failure(error: apsw.Error, path: str) -> Exception:
 
 
 def damaged(path: str, why: str) -> DamagedError:
-    """The error for a file that cannot be relied on."""
+    """Return the error for a damaged state file."""
     hint = "it will be rebuilt from a snapshot and the Raft log"
     return DamagedError(f"the state in {path} is damaged", why=why, hint=hint, code="damaged.state")

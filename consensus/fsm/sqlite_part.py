@@ -1,10 +1,10 @@
-"""A stored part in a file of SQLite: see `parts` for what it owes the ledger, `sqlite_state` for the file.
+"""A sub-state-machine stored in a SQLite file.
 
-In one transaction stand an entry's effect, its answer, and how far the file is. The answers of the last entries are
-kept: a node that starts again comes by them once more.
+See `consensus.fsm.parts` for the contract and `consensus.fsm.sqlite_state` for the file. One transaction holds an
+entry's effect, its result and the applied index. Recent results are kept, because a restart replays their entries.
 
     parts/files/            the state
-    parts/files.damaged/    the one before, which was damaged; kept until a copy from elsewhere has taken its place
+    parts/files.damaged/    the previous, damaged state; kept until a peer's copy has replaced it
 """
 
 from __future__ import annotations
@@ -33,14 +33,17 @@ from mesh.errors import DamagedError
 ANSWER_TABLES = (
     "CREATE TABLE answers (entry INTEGER PRIMARY KEY, term INTEGER NOT NULL, result BLOB NOT NULL) STRICT",
 )
-"""To stand in the `Tables` of every such part."""
+"""The table of recent entries' results, which the schema of every `SqlitePart` must include."""
 
 ANSWERS_KEPT = 100_000
-"""The ledger takes a snapshot every 10,000 entries, and may have to begin with the one before the last; and whoever
-fetches a copy has been given a snapshot some time before."""
+"""How many entries' results are kept for replay.
+
+Snapshots are 10,000 entries apart, replay may start at the second newest, and a peer that fetches a copy of the file
+received its snapshot some time earlier.
+"""
 
 MARKED = "damaged"
-"""A file that says so."""
+"""The name of the marker file that flags a state as damaged."""
 
 SETTLE_TRIES = 100
 SETTLE_PAUSE_S = 0.1
@@ -48,13 +51,13 @@ SETTLE_PAUSE_S = 0.1
 FORGET_EVERY = 1000
 
 ROOM_BYTES = 64 * 1024 * 1024
-"""More than a batch ever writes."""
+"""Free disk space required to open a batch; more than any batch writes."""
 
 CHECKPOINT_ROOM_BYTES = 1024 * 1024
 """With less free space, an overdue checkpoint is taken to be waiting for room."""
 
 _MARK = struct.Struct(">QQ")
-"""Of the last entry: index and term name it, and all before it, for ever."""
+"""The snapshot marker: the last entry's index and term, which identify the whole history up to it."""
 
 _GIVEN_UP = refused("recover.given-up", "this change was given up, with those before it, when the mesh was recovered")
 
@@ -70,23 +73,22 @@ GivenT = TypeVar("GivenT")
 
 
 class SqlitePart(Generic[TablesT]):
-    """Made at each start; its file outlives that.
+    """A sub-state-machine whose state is in a SQLite file that survives restarts.
 
-    A file that turns out to be damaged is marked so: from then on each call raises that, the start ends, and the next
-    one begins without it. Where nobody else has another, a file with a damaged page is better than none: then whatever
-    needs that page fails, and nothing else.
+    A file found to be damaged is marked. Every later call raises the error, and the node restarts without the file. If
+    no other node has a copy, the file is kept and only operations that need the damaged page fail.
 
     Args:
-        name: Of the part.
-        folder: Of its file and of nothing else.
-        open_state: Opens what lies there.
-        tables: Made on an opened state.
-        has_others: Whether there are nodes that could give a copy; asked when damage is met, by any thread.
-        stint_s: So long one step of a long entry follows the other before the loop has a turn.
+        name: The sub-state-machine's name.
+        folder: A directory used only for its file.
+        open_state: Opens the state in that directory.
+        tables: Builds the apply logic on an opened state.
+        has_others: Whether another node could supply a copy; called from any thread when damage is found.
+        stint_s: How long a long-running entry works before it yields to the event loop.
 
     Raises:
-        UpgradeNeeded: A newer program wrote the file.
-        DamagedError: It is damaged, and there are no others.
+        UpgradeNeeded: A newer version wrote the file.
+        DamagedError: The file is damaged, and no other node has a copy.
     """
 
     def __init__(
@@ -116,13 +118,13 @@ class SqlitePart(Generic[TablesT]):
         self._tables = tables(self._state)
         self._damage: DamagedError | None = None
         self.on_damage: Callable[[DamagedError], None] = lambda error: None
-        self._view: StateView | None = None  # of the last check
-        self._answers = 0  # since some were forgotten
+        self._view: StateView | None = None  # taken at the last check entry
+        self._answers = 0  # results recorded, counted for periodic pruning
         self._wanted: tuple[int, int] | None = None
         made: object = self._tables
         self._patient = made if isinstance(made, PatientTables) else None
         self._long: LongEntry | None = None
-        self._awaited = 0  # the next entry that the file has had and the ledger is still to come by; 0: none
+        self._awaited = 0  # the next entry in the file that replay has yet to reach; 0 if none
         with self._minding():
             self._awaited = self._entry_after(0)
 
@@ -131,7 +133,7 @@ class SqlitePart(Generic[TablesT]):
         self._folder.rename(self._aside)
 
     def reading(self) -> AbstractContextManager[TablesT]:
-        """The tables as they are now.
+        """Return a context that yields the tables for reading, and discards the file if a read finds damage.
 
         Raises:
             DamagedError: `damaged.state`.
@@ -142,31 +144,34 @@ class SqlitePart(Generic[TablesT]):
         return _Minding(self, None)
 
     def check_damage(self) -> None:
-        """Raise what has made this file no good, if something has."""
+        """Raise the recorded error if the file was found to be damaged."""
         if self._damage is not None:
             raise self._damage
 
     def discard(self, error: DamagedError) -> None:
-        """This file is no good: the next start begins without it, and this one has to end."""
+        """Mark the file as damaged and have the node restart without it, if another node can supply a copy."""
         if self._damage is None and self._has_others():
             self._damage = error
             self._mark()
             self.on_damage(error)
 
     def _mark(self) -> None:
-        with suppress(OSError):  # without the mark the next start finds out by itself
+        with suppress(OSError):  # without the marker, the next boot finds the damage itself
             (self._folder / MARKED).touch()
 
-    # --- as a part of the ledger ------------------------------------------------------------------------------
+    # --- applying entries ---------------------------------------------------------------------------------------
 
     @property
     def is_changing(self) -> bool:
-        """Whether a `batch` is open, which stays so between the steps of an entry that takes long."""
+        """Whether a transaction is open, as it also is between the steps of a long-running entry."""
         return self._state.is_changing
 
     @contextmanager
     def batch(self) -> Iterator[None]:
-        """Damage that its beginning or its end meets is this file's; what is raised within may be another part's."""
+        """Run the block in one transaction, and discard the file if beginning or committing finds damage.
+
+        An error raised inside the block does not discard it, because it may concern another sub-state-machine.
+        """
         within: BaseException | None = None
         try:
             with self._state.batch():
@@ -181,7 +186,7 @@ class SqlitePart(Generic[TablesT]):
             raise
 
     def run(self, payload: bytes, context: Context) -> Result:
-        """See `Part`. Raises DamagedError as `reading` does."""
+        """Apply an entry, or return its recorded result on replay. Raises as `Part.run`, or DamagedError."""
         with self._minding():
             if self._long is not None:
                 assert self._long.context == context, "nothing else is applied meanwhile"
@@ -195,7 +200,7 @@ class SqlitePart(Generic[TablesT]):
                     raise NoSpace("the disk is full", why=f"cannot checkpoint the {self.name} data")
                 raise Unfinished
             if self._patient is not None and payload != CHECK and self._patient.takes_long(payload):
-                if self._state.is_changing:  # with others: it has to be alone
+                if self._state.is_changing:  # a long entry needs its own transaction
                     raise Unfinished
                 steps = self._patient.steps(payload, context)
                 return self._go_on(LongEntry(self._state, context, steps, self._note), payload)
@@ -213,8 +218,8 @@ class SqlitePart(Generic[TablesT]):
         self._state.advance(context.index, context.term)
 
     def _go_on(self, long: LongEntry, payload: bytes) -> Result:
-        """Do a bit more of it; raises `Unfinished` until it is done."""
-        self._long = None  # and so it stays if this raises
+        """Apply more steps of a long-running entry. Raises `Unfinished` until it is done."""
+        self._long = None  # stays None if the step raises
         result = long.go_on(self._stint_s)
         if result is None:
             self._long = long
@@ -227,9 +232,9 @@ class SqlitePart(Generic[TablesT]):
         return result
 
     def _give_up(self) -> None:
-        """Take back what a long entry has done so far. If it is too late for that, the file is ahead of the ledger."""
+        """Roll back a long entry in progress. If it is already committing, the file ends up ahead of log replay."""
         long, self._long = self._long, None
-        with suppress(NoSpace):  # then it is taken back after all
+        with suppress(NoSpace):  # a failed commit rolls it back too
             if long is not None and long.break_off():
                 self._awaited = long.context.index
 
@@ -278,12 +283,12 @@ class SqlitePart(Generic[TablesT]):
         index, _ = self._wanted
         was_tried = self._state.applied == index and self.has(index, self._noted_gap())
         if self._state.applied >= index and not was_tried:
-            self._state.throw_away()  # it is of another history
+            self._state.throw_away()  # the file is from another history
         with self._state.batch():
             if isinstance(self._tables, GaplessTables):
                 self._tables.break_off()
                 self._state.note = term.to_bytes(8, "big")
-                self._state.run("DELETE FROM answers WHERE entry = ?", (index,))  # of that try
+                self._state.run("DELETE FROM answers WHERE entry = ?", (index,))  # left by an earlier attempt
             self._state.run(_ANSWERED, (index, term, encode_result(Done(""))))
             self._state.advance(index, term)
         self.settle()
@@ -294,7 +299,7 @@ class SqlitePart(Generic[TablesT]):
 
     @property
     def gap_term(self) -> int:
-        """See `GaplessPart`; only `GaplessTables` get one."""
+        """The term of the last recovery that gave up this file's data; always 0 unless it has `GaplessTables`."""
         return 0 if self._wanted else self._noted_gap()
 
     def recall_gap(self, terms: Container[int]) -> None:
@@ -323,7 +328,7 @@ class SqlitePart(Generic[TablesT]):
         return self._awaited > 0
 
     def _entry_after(self, index: int) -> int:
-        """The next one that the file has had; 0: none."""
+        """Return the index of the first entry after `index` that was applied to the file; 0 if none."""
         if self._state.applied <= index:
             return 0
         row = self._state.row(_NEXT, (index,))
@@ -333,7 +338,7 @@ class SqlitePart(Generic[TablesT]):
     # --- the file ---------------------------------------------------------------------------------------------
 
     def make(self) -> None:
-        """For a thread: have a file, which a part gets with its first entry otherwise."""
+        """Create the state file now instead of at the first entry. Call it in a thread."""
         with self._minding():
             self._state.make()
 
@@ -342,7 +347,7 @@ class SqlitePart(Generic[TablesT]):
         return self._disk.free_bytes() > ROOM_BYTES and not self._state.is_overdue
 
     def deferred_commits(self) -> DeferredCommits:
-        """For whoever knows when the file is read by others; once."""
+        """Create the file's `DeferredCommits`. Call it once, from the code that knows when other connections read."""
         return DeferredCommits(self._state, lambda: self.has_room)
 
     @property
@@ -350,7 +355,7 @@ class SqlitePart(Generic[TablesT]):
         return self._state.is_unsettled
 
     def flush(self) -> int:
-        """Commit what was deferred, and tell how many pages the write-ahead log has then."""
+        """Commit deferred changes, and return the number of pages in the write-ahead log."""
         self._state.flush()
         return self._state.log_pages
 
@@ -367,13 +372,13 @@ class SqlitePart(Generic[TablesT]):
         for _ in range(SETTLE_TRIES):
             try:
                 self._state.settle()
-            except DamagedError:  # in a thread, which can tell nobody else; it ends the start
+            except DamagedError:  # this thread cannot call `on_damage`; the error itself ends the run
                 if self._has_others():
                     self._mark()
                 raise
             if self._state.durable >= applied:
                 return
-            time.sleep(SETTLE_PAUSE_S)  # in a thread: whoever writes pauses soon
+            time.sleep(SETTLE_PAUSE_S)  # in a thread; the writer will pause soon
         raise NoSpace(f"cannot checkpoint the {self.name} state", why="the file is being written continuously")
 
     def give(self) -> Callable[[], StateCopy]:
@@ -389,7 +394,7 @@ class SqlitePart(Generic[TablesT]):
 
         def take() -> None:
             if wanted is None or self._wanted != wanted:
-                return  # another one is wanted by now, or none
+                return  # a different copy is needed by now, or none
             self._state.become()
             if self.has(*wanted):
                 self._awaited = self._entry_after(wanted[0])
@@ -399,13 +404,13 @@ class SqlitePart(Generic[TablesT]):
         return take
 
     def rest(self) -> None:
-        """Close the file; whatever needs it opens it again."""
+        """Close the file; it is reopened on demand."""
         self._give_up()
         self._state.rest()
 
 
 class _Minding(Generic[GivenT]):
-    """Whoever finds damage within ends this start. It is entered several times with each request, and no generator."""
+    """A context that discards the state file on DamagedError. It is a class for speed: requests enter it often."""
 
     __slots__ = ("_given", "_part")
 
@@ -425,7 +430,7 @@ class _Minding(Generic[GivenT]):
 
 
 class _View:
-    """See `PartView`."""
+    """Adapts a `StateView` to the `PartView` interface."""
 
     def __init__(self, view: StateView) -> None:
         self._view = view
@@ -435,7 +440,7 @@ class _View:
         return self._view.head.applied
 
     def take_digest(self) -> bytes:
-        """Answers are no part of it: each node forgets them when it likes."""
+        """Return the schema version and row digest, omitting recorded results, which nodes prune independently."""
         with self._view as view:
             found = view.digest(leave_out=frozenset({"answers"}))
         return b"%d:%b" % (found.tables, found.digest)
@@ -445,5 +450,5 @@ class _View:
 
 
 def _other_history(index: int) -> DamagedError:
-    """Of an epoch that was given up, perhaps."""
+    """Return the error for a state file that diverges from the Raft log, such as one from an abandoned epoch."""
     return DamagedError(f"a state file diverges from the Raft log at entry {index}", code="damaged.state")

@@ -1,15 +1,15 @@
-"""The state of one group on the disk: tables in a sealed file of SQLite, and how far the log is applied in them.
+"""A state machine's tables and applied index, stored in an encrypted SQLite file.
 
-The log is the truth, and durable before anything is applied. So the file may lag behind it, and no transaction waits
-for the disk: a crash leaves the state of an earlier index, never half of one, and its head says which. From
-there the log is applied again. What the log may forget is told by `durable` alone, which only `settle` moves. Why that
-is safe is told in `state_settling`.
+The Raft log is authoritative and is durable before anything is applied, so transactions here never sync. A crash leaves
+the complete state of an earlier index, which the header row names, and replay continues from there. The Raft log may be
+compacted only up to `durable`, which a checkpoint (`settle`) advances. `consensus.fsm.checkpoint` explains why that is
+safe.
 
-    0000000c.state      the twelfth file of this state: a snapshot that is taken over begins another
-    0000000c.mark       how far it was settled
+    0000000c.state      the twelfth file of this state; installing a peer's copy starts a new one
+    0000000c.mark       its checkpoint marker
 
-A damaged file raises `DamagedError` where it is read, or when it is opened. It is then thrown away, and the state is
-filled as that of a new replica is: from a snapshot and the log.
+A damaged file raises `DamagedError` when it is opened or read. It is then discarded, and the state is rebuilt like a
+new replica's, from a snapshot and the log.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ TEMPORARY = ".new"
 PREPARED = "prepared" + COPY
 
 SETTLE_PAGES = 1000
-"""So many pages in the write-ahead log are worth a `settle` (4 MiB; SQLite's own default)."""
+"""The write-ahead log size, in pages, that warrants a checkpoint (4 MiB; SQLite's own default)."""
 
 LOG_PAGES_MAX = 16 * SETTLE_PAGES
-"""With so many it is time to write nothing while `settle` runs: the log has to end somewhere.
+"""The write-ahead log size, in pages, at which writes pause for a checkpoint.
 
-SQLite begins a new log only when the whole one is in the file, and a writer who never pauses is always ahead of that.
+SQLite resets the WAL only when all of it is checkpointed, which never happens if the writer never pauses.
 """
 
 Value = int | float | str | bytes | None
@@ -48,18 +48,20 @@ Rows = Generator[tuple[Value, ...], None, None]
 
 
 class SqliteState:
-    """One for a folder at a time. All is for one thread but `make`, `settle`, `prepare`, and what `view` returns.
+    """An encrypted SQLite file that holds a state machine's tables. Open only one per directory at a time.
+
+    Use it from one thread, except for `make`, `settle`, `prepare` and the result of `view`.
 
     Args:
-        folder: Of this state and of nothing else.
-        key: 32 bytes, of this node alone. Another one for each state and each memory of the node: what belongs to
-            another log does not open then.
-        tables: What the state is made of.
+        folder: A directory used only for this state.
+        key: 32 bytes, unique to this node, this state and the node's Raft log, so that a file that belongs to another
+            log cannot be opened.
+        tables: The schema.
 
     Raises:
-        DamagedError: `damaged.state`; `throw_away` it. So does all that reads or writes.
-        UpgradeNeeded: A newer program wrote it.
-        DiskError: The process has to end. So does all that reads or writes.
+        DamagedError: `damaged.state`; call `throw_away`. Any read or write may raise this too.
+        UpgradeNeeded: A newer version wrote the file.
+        DiskError: The process must exit. Any read or write may raise this too.
     """
 
     def __init__(self, folder: Path, key: bytes, tables: Tables) -> None:
@@ -70,32 +72,32 @@ class SqliteState:
         self._connection: apsw.Connection | None = None
         self._settling = threading.Lock()
         self._is_changing = False
-        self._doom: BaseException | None = None  # what was raised within a batch of this batch
-        self._before = 0, 0, b""  # `applied`, `term` and `note` when it began
-        self._aside: CommitAside | None = None  # of this batch
+        self._doom: BaseException | None = None  # an error from a nested batch, which aborts the outer one
+        self._before = 0, 0, b""  # `applied`, `term` and `note` at the start of the transaction
+        self._aside: CommitAside | None = None  # the current batch's background commit
         self._is_deferred = False  # batches have ended, and their transaction is still open
-        self._loss: Exception | None = None  # of such batches: the tables are behind what was answered
+        self._loss: Exception | None = None  # deferred batches were lost after their results were returned
         self.may_defer: Callable[[], bool] = lambda: False
-        """Asked at the end of a batch that can wait. Who says yes has to `flush` soon (`deferred_commits`)."""
+        """Decides whether a `can_wait` batch's commit is deferred. After True, its owner must call `flush` soon."""
         self._changes = 0
-        self._logged_pages = 0  # that are not settled; all of the log, if some are not
+        self._logged_pages = 0  # the WAL's length in pages, or 0 if all of it is checkpointed
         self._log_pages = 0
         self._log_pages_max = LOG_PAGES_MAX
         self._last_writes: list[Callable[[], None]] = []
         self._on_opened: list[Callable[[apsw.Connection], None]] = [tables.provide]
         self._on_rest: list[Callable[[], None]] = []
         self.applied = 0
-        """The last entry of the log that is in the tables; 0: none."""
+        """The index of the last entry applied to the tables; 0 if none."""
         self.term = 0
-        """Of that entry."""
+        """The term of the last applied entry."""
         self.note = b""
-        """What the driver wants to find with the state; set within a `batch`, and true whenever that is."""
+        """Opaque caller metadata stored with the state. Set it inside a `batch`; it commits or rolls back with it."""
         self.durable = 0
-        """Up to which entry the log may be forgotten."""
+        """The last checkpointed index, up to which the Raft log may be compacted."""
         self.generation = 0
-        """Another one each time the tables have become what no statement here made them: caches are void then."""
-        self._is_still_read = False  # the log, when it was to be cut
-        self._number = newest(self._disk)  # of the file; 0: there is none yet
+        """Incremented when a rollback or a file replacement changes the tables, which invalidates caches."""
+        self._is_still_read = False  # a reader prevented the last WAL truncation
+        self._number = newest(self._disk)  # the file's number; 0 if there is none yet
         self._path = str(folder / file_name(self._number))
         remove_all_but(self._disk, self._number, and_copies=True)
         if self._number:
@@ -104,12 +106,12 @@ class SqliteState:
     # --- reading ----------------------------------------------------------------------------------------------
 
     def rows(self, statement: str, bindings: Sequence[Value] = ()) -> Rows:
-        """What a statement finds, within a `batch` also what it has changed. To be used up before anything changes."""
+        """Yield a query's rows, including the open batch's changes. Consume them all before the next write."""
         with told(self._path):
             yield from self._opened().execute(statement, bindings)
 
     def row(self, statement: str, bindings: Sequence[Value] = ()) -> tuple[Value, ...] | None:
-        """The first row that a statement finds, or None."""
+        """Return a query's first row, or None."""
         try:
             return self._opened().execute(statement, bindings).fetchone()
         except apsw.Error as error:
@@ -117,18 +119,17 @@ class SqliteState:
 
     @property
     def connection(self) -> apsw.Connection:
-        """For what needs more of SQLite than rows, such as changesets. Its errors are to be told by `sealed_sqlite`."""
+        """The raw connection, for features such as changesets. The caller must translate its errors with `failure`."""
         return self._opened()
 
     @property
     def path(self) -> str:
-        """Of the file, which is there then; another one once a copy from elsewhere has taken its place."""
+        """The path of the file, which is created if necessary. It changes when a peer's copy is installed."""
         self._opened()
         return self._path
 
     def view(self) -> StateView:
-        """The state as the last batch has left it, for another thread; the writer goes on meanwhile. To be closed soon:
-        the log grows."""
+        """Return a read snapshot for another thread. Close it soon, because writes continue and the WAL grows."""
         self.flush()
         self._opened()
         return StateView(self._path, self._key, self._tables)
@@ -137,19 +138,19 @@ class SqliteState:
 
     @contextmanager
     def batch(self, *, can_wait: bool = False) -> Iterator[None]:
-        """One transaction for all that is applied within; a batch within a batch is a part of it.
+        """Run the block in one transaction; a nested batch joins the outer one.
 
-        Whatever is raised within undoes all of it, and `applied` is what it was before: the log goes on from there.
+        Any exception rolls everything back, including `applied`, so applying resumes from the earlier index.
 
         Args:
-            can_wait: Its commit may be deferred. Then nothing is raised within but what ends the process.
+            can_wait: The commit may be deferred. The block must then raise only errors that end the process.
 
         Raises:
-            NoSpace: The disk is full; it is to be tried again later.
+            NoSpace: The disk is full; retry later.
         """
         if self._is_changing:
             try:
-                with told(self._path):  # here, so that whoever made this change learns that the file is damaged
+                with told(self._path):  # translate here, so that the inner caller sees the damage
                     yield
             except BaseException as error:
                 self._doom = self._doom or error
@@ -170,10 +171,10 @@ class SqliteState:
             self._commit()
 
     def flush(self) -> None:
-        """Commit what was deferred: other connections see it then.
+        """Commit deferred changes, making them visible to other connections.
 
         Raises:
-            DiskError, DamagedError: That has failed, now or before. The next start has it from the log.
+            DiskError, DamagedError: This or an earlier deferred commit failed. The next boot replays the changes.
         """
         if self._loss is not None:
             raise self._loss
@@ -185,7 +186,7 @@ class SqliteState:
     def _begin(self) -> None:
         self.flush()
         connection = self._opened()
-        if self.is_overdue:  # nobody has helped
+        if self.is_overdue:  # no background checkpoint ran in time
             self.settle()
         self._before = self.applied, self.term, self.note
         self._is_changing, self._doom = True, None
@@ -196,7 +197,7 @@ class SqliteState:
             raise
 
     def _commit(self) -> None:
-        """End what was begun; if that raises, it is undone."""
+        """Commit the open transaction, or roll it back if the commit fails."""
         aside, self._aside = self._aside, None
         try:
             if aside is None:
@@ -210,13 +211,13 @@ class SqliteState:
         self._is_changing = self._is_deferred = False
 
     def commit_aside(self) -> CommitAside:
-        """The last thing within a `batch`, whose end tells what came of it. Whoever reads here meanwhile waits."""
+        """Start the commit in a thread, as the last step of a `batch`, whose exit reports errors. Reads wait for it."""
         if self._aside is None:
             self._aside = CommitAside(self._write_last())
         return self._aside
 
     def _write_last(self) -> apsw.Connection:
-        if self._doom is not None:  # somebody went on without a part of it
+        if self._doom is not None:  # a nested batch failed, and its caller carried on
             raise self._doom
         for write in self._last_writes:
             write()
@@ -225,19 +226,19 @@ class SqliteState:
         return connection
 
     def _roll_back(self, why: BaseException) -> None:
-        """Undo what was begun. If that is for an error of SQLite, what that means is raised."""
+        """Roll back the open transaction. If `why` is a SQLite error, raise its translation."""
         connection = self._opened()
         self.applied, self.term, self.note = self._before
         self.generation += 1
         cause = failure(why, self._path) if isinstance(why, apsw.Error) else why
-        if self._is_deferred or self._aside is not None:  # the file is behind what is said of it, or ahead
+        if self._is_deferred or self._aside is not None:  # the file may not match the reported state
             self._loss = DiskError(f"cannot write {self._path}", why=str(cause), hint=AFTER_A_FAILURE)
         try:
             if connection.in_transaction:  # else SQLite has undone it already
                 connection.execute("ROLLBACK")
         finally:
             self._is_changing = self._is_deferred = False
-        if self._loss is not None and isinstance(cause, NoSpace):  # to try again would leave a gap
+        if self._loss is not None and isinstance(cause, NoSpace):  # a retry would skip the lost entries
             raise self._loss from why
         if cause is not why:
             raise cause from why
@@ -248,31 +249,31 @@ class SqliteState:
         return self._is_changing
 
     def run(self, statement: str, bindings: Sequence[Value] = ()) -> None:
-        """Change something, within a `batch`."""
+        """Execute a write statement inside a `batch`."""
         assert self._is_changing, "a change belongs to the entry that makes it"
         self._opened().execute(statement, bindings)
 
     def run_each(self, statement: str, bindings: Iterable[Sequence[Value]]) -> None:
-        """The same for each of these, within a `batch`."""
+        """Execute a write statement once per set of bindings, inside a `batch`."""
         assert self._is_changing, "a change belongs to the entry that makes it"
         self._opened().executemany(statement, bindings)
 
     def before_commit(self, write: Callable[[], None]) -> None:
-        """Have this called at the end of each batch: for what changes with every entry, and is written once for all."""
+        """Register a callback to run before each commit, for values that are written once per batch."""
         self._last_writes.append(write)
 
     def on_opened(self, prepare: Callable[[apsw.Connection], None]) -> None:
-        """Have this called with each connection that writes, before anybody uses it; with the present one at once."""
+        """Register a callback that sets up each write connection before use, starting with the one already open."""
         self._on_opened.append(prepare)
         if self._connection is not None:
             prepare(self._connection)
 
     def on_rest(self, forget: Callable[[], None]) -> None:
-        """Have this called when the file is closed: whoever remembers rows lets go of them."""
+        """Register a callback to run when the file is closed, so that row caches can be freed."""
         self._on_rest.append(forget)
 
     def advance(self, index: int, term: int) -> None:
-        """The entry at this index is applied. It is written down at the end of the `batch`."""
+        """Set the applied index and term, which are written when the `batch` commits."""
         assert self._is_changing, "the index is written with what it stands for"
         self.applied, self.term = index, term
 
@@ -280,38 +281,41 @@ class SqliteState:
 
     @property
     def is_unsettled(self) -> bool:
-        """Whether enough was written for a `settle`."""
+        """Whether enough was written to warrant a checkpoint."""
         return self._logged_pages >= SETTLE_PAGES
 
     @property
     def log_pages(self) -> int:
-        """How long the write-ahead log is, settled or not."""
+        """The length of the write-ahead log in pages, checkpointed or not."""
         return self._log_pages
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the next batch has to `settle` first. That keeps the loop waiting for the disk, so a thread should do
-        it, and nothing be applied meanwhile."""
+        """Whether the next batch would block on a checkpoint. If so, pause applying and checkpoint in a thread."""
         return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
 
     def mind_long_log(self) -> None:
-        """For the writer's thread, behind a `settle`. If that has left a long log to be begun anew, another one is
-        overdue, which cuts it: else the next batch would, and the loop wait a millisecond for each MiB."""
+        """Make another checkpoint overdue if the last one left a long WAL to truncate. Call on the writer's thread.
+
+        Otherwise the next batch would truncate the WAL, blocking the event loop for a millisecond per MiB.
+        """
         if self._logged_pages or self._log_pages < SETTLE_PAGES or self._is_changing or self._is_deferred:
             return
-        if self._is_still_read:  # a page more while that lasts, and no batch can begin it anew before the next `settle`
+        if self._is_still_read:  # append a page, so that no batch can reset the WAL before the next checkpoint
             self._begin()
             self._commit()
         else:
             self._logged_pages, self._log_pages_max = self._log_pages, 0
 
     def settle(self) -> None:
-        """Make durable, without the group's log, what was applied until now; `durable` says how far that went. For
-        any thread."""
+        """Checkpoint the applied entries, so that they no longer need the Raft log, and advance `durable`.
+
+        Any thread may call this.
+        """
         with self._settling:
             if self._number == 0:
                 return
-            is_alone = self.is_overdue  # nobody writes until this is over
+            is_alone = self.is_overdue  # writes are paused until this checkpoint ends
             settled = settle(self._disk, Path(self._path), self._key)
             if settled is not None:
                 self.durable = settled.head.applied
@@ -319,12 +323,12 @@ class SqliteState:
                     self._is_still_read = is_alone and not shorten_log(self._path, self._key)
                     if is_alone and not self._is_still_read:
                         self._log_pages = 0
-                    self._logged_pages = 0  # the next to write begins the log anew
-            if is_alone:  # if the log is still there, somebody reads of it
+                    self._logged_pages = 0  # the next write resets the WAL
+            if is_alone:  # if the WAL is still long, a reader is using it
                 self._log_pages_max = max(LOG_PAGES_MAX, 2 * self._log_pages)
 
     def rest(self) -> None:
-        """Close the file. Whatever needs it opens it again, in some milliseconds."""
+        """Close the file. It is reopened on demand, which takes a few milliseconds."""
         assert not self._is_changing, "a transaction is under way"
         if self._is_deferred:
             self.flush()
@@ -334,24 +338,24 @@ class SqliteState:
             for forget in self._on_rest:
                 forget()
 
-    # --- becoming another -------------------------------------------------------------------------------------
+    # --- replacing the state ------------------------------------------------------------------------------------
 
     def receive(self) -> ReceivedCopy:
-        """Where a copy from elsewhere is put, piece by piece; one at a time."""
+        """Return a sink for the chunks of a peer's copy. Only one may be open at a time."""
         return ReceivedCopy(self._disk, self.folder)
 
     def prepare(self, received: ReceivedCopy) -> Head:
-        """Make a file of a copy that came from elsewhere, check each page of it, and leave the state alone.
+        """Verify every page of a peer's copy and re-encrypt it into a staging file, leaving the state unchanged.
 
-        It takes long: for any thread, one at a time.
+        This is slow. Any thread may call it, one at a time.
 
         Returns:
-            What `become` will make of this state.
+            The header that the state will have after `become`.
 
         Raises:
-            DamagedError: It is no copy of such a state, or not what was sent.
-            UpgradeNeeded: A newer program made it.
-            NoSpace: There is no room for it.
+            DamagedError: The copy is invalid or was corrupted in transit.
+            UpgradeNeeded: A newer version made the copy.
+            NoSpace: The disk is full.
         """
         self._disk.remove(PREPARED)
         try:
@@ -366,7 +370,7 @@ class SqliteState:
         return head
 
     def become(self) -> None:
-        """Take the prepared file for the state: a rename, so that a crash leaves the one or the other."""
+        """Replace the state with the file staged by `prepare`, using an atomic rename."""
         with self._settling:
             self.rest()
             self._put_in_place(PREPARED)
@@ -375,7 +379,7 @@ class SqliteState:
             self.generation += 1
 
     def throw_away(self) -> None:
-        """Be empty, as a new one is."""
+        """Delete the state file and reset to an empty state."""
         with self._settling:
             self.rest()
             self._number = self._changes = self.applied = self.term = self.durable = self._logged_pages = 0
@@ -412,16 +416,16 @@ class SqliteState:
         return apsw.SQLITE_OK
 
     def make(self) -> None:
-        """Have a file if there is none yet. It takes some syncs, for which the loop is not to wait: for any thread."""
+        """Create the file if it does not exist. This syncs several times, so prefer calling it in a thread."""
         if self._number:
             return
         with self._settling:
-            if not self._number:  # else somebody was quicker
+            if not self._number:  # else another thread created it first
                 self._create()
 
     def _create(self) -> None:
         temporary = file_name(1) + TEMPORARY
-        remove_all_but(self._disk, 0)  # what a try on a full disk has left
+        remove_all_but(self._disk, 0)  # leftovers of an attempt on a full disk
         self._disk.close(self._disk.create(temporary))
         path = str(self.folder / temporary)
         with told(path), closing(connect(path, self._key)) as connection:
@@ -430,11 +434,11 @@ class SqliteState:
         self._put_in_place(temporary)
 
     def _finish(self, temporary: str) -> None:
-        """Make a new file durable, and one that this program can use."""
+        """Upgrade a new file's schema, switch it to WAL mode and sync it."""
         path = str(self.folder / temporary)
         with told(path), closing(connect(path, self._key)) as connection:
             bring_up_to_date(connection, self._tables)
-            connection.pragma("journal_mode", "wal")  # the file remembers it
+            connection.pragma("journal_mode", "wal")  # persisted in the file
         for suffix in (LOG, LOG_INDEX):
             self._disk.remove(temporary + suffix)
         sync(path)
@@ -444,5 +448,5 @@ class SqliteState:
         self._disk.rename(temporary, file_name(number))
         self._disk.sync_folder()
         self._path, self._logged_pages = str(self.folder / file_name(number)), 0
-        self._number = number  # last: another thread may look whether there is one
+        self._number = number  # last, because `make` reads it without the lock
         remove_all_but(self._disk, number)

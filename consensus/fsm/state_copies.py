@@ -1,8 +1,7 @@
-"""A state for others: a view of it at one index, its digest, and copies that travel in pieces.
+"""Read views of a state file, their digests, and copies for transfer between nodes.
 
-A copy is a sealed file of its own. On its way it is a stream of bytes: a head with the key that opens the file, then
-the file. The key is on no disk: whoever takes or gives a copy has it in memory, and links are encrypted. So a copy ends
-with the process, and is begun anew.
+A copy is a separate encrypted file, streamed after a header that holds its key. The key exists only in memory and on
+the encrypted link, so a transfer starts over if either process restarts.
 
     magic 8 | format 2 | key 32 | the file
 """
@@ -30,10 +29,10 @@ COPY = ".copy"
 RECEIVED = "received" + COPY
 
 LEAVING = "gone"
-"""Tables whose names begin so are being deleted bit by bit, by each node when it likes: no part of a digest."""
+"""Name prefix of tables that each node deletes incrementally at its own pace. Digests skip them."""
 
 ROWS_AT_ONCE = 256
-"""Are hashed together: one call for each would take half of the time."""
+"""Rows per hash update; with one call per row, the calls would take half of the time."""
 
 _MAGIC = b"fccopy01"
 _FORMAT = 1
@@ -42,17 +41,17 @@ _STREAM_HEAD = struct.Struct(f"<8sH{KEY_BYTES}s")
 
 @dataclass(frozen=True, slots=True)
 class StateDigest:
-    """To be compared only where the first two are equal."""
+    """A digest of a state's rows. Two digests are comparable only if `applied` and `tables` are equal."""
 
     applied: int
-    tables: int  # their version: another program may have other tables for the same state
-    digest: bytes  # 32 bytes; equal for equal rows, whatever pages they lie in
+    tables: int  # the schema version, because another release may store the same state differently
+    digest: bytes  # 32 bytes; depends only on the rows, not on the page layout
 
 
 class StateView:
-    """What a state was at one index. Made by the state's own thread, used by another one.
+    """A read snapshot of a state file at one index, created on the writer's thread for use on another.
 
-    While it is open, what is written meanwhile stays in the write-ahead log.
+    While it is open, later writes stay in the write-ahead log.
     """
 
     def __init__(self, path: str, key: bytes, tables: Tables) -> None:
@@ -70,12 +69,12 @@ class StateView:
         self.close()
 
     def rows(self, statement: str, bindings: Sequence[int | str] = ()) -> Iterator[tuple[Any, ...]]:
-        """What a statement finds."""
+        """Yield a query's rows as of this view."""
         with told(self._path):
             yield from self._connection.execute(statement, bindings)
 
     def digest(self, leave_out: frozenset[str] = frozenset()) -> StateDigest:
-        """The digest of all tables but these: their names, and their rows in the order of their primary keys."""
+        """Hash the names and rows, in primary-key order, of all tables except `leave_out`."""
         said = hashlib.blake2b(digest_size=32)
         with told(self._path):
             (version,) = next(self._connection.execute(f"SELECT tables FROM {HEAD_TABLE}"))  # noqa: S608  # a constant
@@ -87,25 +86,24 @@ class StateView:
         return StateDigest(self.head.applied, version, said.digest())
 
     def copy(self) -> StateCopy:
-        """A copy of the state as it is by now, not older than this view; with it the view ends. Takes long, and room.
+        """Close this view and copy the current state, which may be newer, to a temporary file. This is slow.
 
         Raises:
-            NoSpace: There is none.
+            NoSpace: The copy does not fit on the disk.
         """
         path = Path(self._path).with_name(secrets.token_hex(8) + COPY)
         key = secrets.token_bytes(KEY_BYTES)
         try:
             with told(self._path), closing(self._connection):
                 self._connection.execute("ROLLBACK")
-                copy_into(self._connection, str(path), key, cipher=OLD_CIPHER)  # older programs fetch it, too
+                copy_into(self._connection, str(path), key, cipher=OLD_CIPHER)  # older versions must be able to read it
             with told(str(path)), closing(connect(str(path), key)) as connection:
                 head = read_head(connection)
             return StateCopy(path, key, head)
         finally:
-            path.unlink(missing_ok=True)  # it lives as long as it is open
+            path.unlink(missing_ok=True)  # the open descriptor keeps the data
 
     def close(self) -> None:
-        """Let go of it."""
         self._connection.close()
 
     def _tables(self) -> list[str]:
@@ -130,31 +128,31 @@ class StateView:
 
 
 class StateCopy:
-    """A copy that others fetch, as a stream of bytes. It takes room on the disk until it is closed."""
+    """A copy of a state file that peers fetch as a byte stream. It uses disk space until it is closed."""
 
     def __init__(self, path: Path, key: bytes, head: Head) -> None:
         self.head = head
-        """What it holds: a log that goes on behind `applied` fits it."""
+        """The copy's header; log replay continues after its `applied` index."""
         self._start = _STREAM_HEAD.pack(_MAGIC, _FORMAT, key)
         self._file = path.open("rb", buffering=0)
         self.size_bytes = len(self._start) + os.fstat(self._file.fileno()).st_size
 
     def read(self, offset: int, size_bytes: int) -> bytes:
-        """So many bytes of the stream; fewer only at its end."""
+        """Return `size_bytes` bytes of the stream from `offset`; fewer only at its end."""
         start = self._start[offset : offset + size_bytes]
         rest = os.pread(self._file.fileno(), size_bytes - len(start), max(0, offset - len(self._start)))
         return start + rest
 
     def close(self) -> None:
-        """Nobody fetches it any more."""
+        """Close the copy, which frees its disk space."""
         self._file.close()
 
 
 class ReceivedCopy:
-    """A copy that is on its way here, in the order of its bytes.
+    """A copy of a state file that is being received from a peer, in byte order.
 
     Args:
-        disk, folder: Of the state that it is for.
+        disk, folder: The directory of the state that the copy will replace.
     """
 
     def __init__(self, disk: Disk, folder: Path) -> None:
@@ -162,18 +160,18 @@ class ReceivedCopy:
         self.path = str(folder / RECEIVED)
         self.key = bytes(KEY_BYTES)
         self.size_bytes = 0
-        """What has arrived, and where to go on."""
+        """The number of bytes received, which is also the next offset to request."""
         self._start = b""
         self._disk.remove(RECEIVED)
         self._file = self._disk.create(RECEIVED)
 
     def write(self, payload: bytes) -> None:
-        """Take what follows.
+        """Append the next chunk.
 
         Raises:
-            DamagedError: It is no copy of a state.
-            UpgradeNeeded: A newer program sent it.
-            NoSpace: There is no room for it.
+            DamagedError: The stream's header is invalid.
+            UpgradeNeeded: A newer version sent the copy.
+            NoSpace: The disk is full.
         """
         missing = _STREAM_HEAD.size - len(self._start)
         if missing > 0:
@@ -185,7 +183,7 @@ class ReceivedCopy:
         self.size_bytes += len(payload)
 
     def close(self) -> None:
-        """It was taken over, or is of no use."""
+        """Delete the received data, after it was installed or abandoned."""
         self._disk.close(self._file)
         self._disk.remove(RECEIVED)
 

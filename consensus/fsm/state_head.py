@@ -1,7 +1,6 @@
-"""The one row in which a state file says what it is: how far the log is applied in it, and which tables it has.
+"""A state file's header row, which records its applied index and schema version.
 
-It is written in the same transaction as the tables that it speaks of, so it is true after any
-crash.
+The row is written in the same transaction as the changes that it describes, so it is correct after any crash.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ _GET = f"SELECT format, tables, changes, applied, term, note FROM {HEAD_TABLE}" 
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """The tables that a kind of state has.
+    """The schema of a state file, with its migrations.
 
     Args:
-        version: Raised with every change of `create`.
-        create: The statements that make them, empty. Each table has a primary key: digests follow its order.
-        upgrades: For each older version, the statements that turn its tables into the next version's.
-        provide: Gives a connection that writes or copies them the functions that their indexes are on.
+        version: Incremented with every change to `create`.
+        create: The statements that create the tables. Each needs a primary key, which orders its rows in digests.
+        upgrades: For each older version, the statements that migrate it to the next.
+        provide: Registers the SQL functions that the indexes use on a connection that writes or copies the tables.
     """
 
     version: int
@@ -44,16 +43,16 @@ class Tables:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """What the row says."""
+    """The contents of a state file's header row."""
 
-    changes: int = 0  # transactions since the file was made: no two states of a file have the same
-    applied: int = 0  # the last entry of the log that is in the tables
+    changes: int = 0  # transactions since the file was created; identifies each state of the file
+    applied: int = 0  # the index of the last applied entry
     term: int = 0  # and its term
-    note: bytes = b""  # what the driver wants to find with the state, such as the configuration at that entry
+    note: bytes = b""  # opaque caller metadata, such as the configuration at that entry
 
 
 def create_tables(connection: apsw.Connection, tables: Tables) -> None:
-    """Make an empty file a state file with nothing applied."""
+    """Initialize an empty file with the schema and a header at index 0."""
     with connection:
         connection.execute(_CREATE)
         for statement in tables.create:
@@ -62,22 +61,22 @@ def create_tables(connection: apsw.Connection, tables: Tables) -> None:
 
 
 def write_head(connection: apsw.Connection, tables: Tables, head: Head) -> None:
-    """To be called last in the transaction that `head` describes."""
+    """Write the header row. Call this last in the transaction that `head` describes."""
     connection.execute(_PUT, (_FORMAT, tables.version, head.changes, head.applied, head.term, head.note))
 
 
 def read_head(connection: apsw.Connection) -> Head:
-    """What the connection sees at this moment, whatever tables it has."""
+    """Return the header row that the connection currently sees, whatever the schema version."""
     _, _, changes, applied, term, note = _row(connection)
     return Head(changes, applied, term, note)
 
 
 def bring_up_to_date(connection: apsw.Connection, tables: Tables) -> Head:
-    """Check that this program can use the file, and upgrade the tables of an older one.
+    """Check that this version can use the file, migrate an older schema, and return the header.
 
     Raises:
-        DamagedError: It has no head.
-        UpgradeNeeded: A newer program wrote it.
+        DamagedError: The file has no header.
+        UpgradeNeeded: A newer version wrote it.
     """
     version, found, changes, applied, term, note = _row(connection)
     if version > _FORMAT or found > tables.version:
@@ -96,7 +95,7 @@ def bring_up_to_date(connection: apsw.Connection, tables: Tables) -> Head:
 
 
 def _row(connection: apsw.Connection) -> tuple[int, int, int, int, int, bytes]:
-    # An emptied file is a database without tables: nothing in it is wrong, and nothing is there.
+    # SQLite treats a file truncated to zero bytes as a valid database without tables.
     if not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = ?", (HEAD_TABLE,)).fetchone():
         raise damaged(connection.filename, "it has no header")
     row = connection.execute(_GET).fetchone()

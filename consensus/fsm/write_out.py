@@ -1,8 +1,7 @@
-"""A large file's way to the disk, a slice at a time.
+"""Flushes a large file to disk in small slices, so that Raft log writes can run in between.
 
-A disk serves in order. Behind all that one `fsync` of a state file gives it, a write of the log waited for 150 ms, and
-on all replicas at once, for they fill their files at the same pace. Source: sync_file_range(2); PostgreSQL's
-`checkpoint_flush_after`.
+A disk serves requests in order. One `fsync` of a state file delayed log writes by 150 ms, and on all replicas at once,
+because they fill their files at the same pace. Source: sync_file_range(2); PostgreSQL's `checkpoint_flush_after`.
 """
 
 from __future__ import annotations
@@ -14,17 +13,17 @@ from collections.abc import Callable
 from functools import cache
 
 SLICE_BYTES = 512 * 1024
-"""Some 2 ms of a disk's time."""
+"""Bytes flushed per call: about 2 ms of disk time."""
 
 _WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE | _WRITE | _WAIT_AFTER
 _NOT_KNOWN = frozenset({errno.ENOSYS, errno.EINVAL, errno.EOPNOTSUPP, errno.EPERM})
 
 
 def write_out(descriptor: int) -> None:
-    """Leave little for the `fsync` that has to follow; where the system has no such call, everything.
+    """Flush dirty pages in slices, so that the required `fsync` is short. Does nothing without `sync_file_range`.
 
     Raises:
-        OSError: Something was not written. That is told once: an `fsync` after it may say that all is well.
+        OSError: A write failed. The kernel reports this only once, so a later `fsync` may succeed.
     """
     write_range = _write_range()
     if write_range is None:

@@ -1,6 +1,5 @@
-"""The Raft groups beside the ledger: founded in it, placed by the ring, asleep while nobody needs them.
+"""Index groups: the Raft groups of the object index, which run alongside the cluster-state group (the ledger).
 
-Machines: `directory` (which there are), `state` (what a log amounts to), `sleeping` (a group without timers),
-`liveness` (who lives, by node and not by group), `placement` (who should vote) and `steward` (the leader's way there).
-Shells: `service` (all of them on one node), `hosted` (one of them), `calls`, `recovery`.
+They are created through the cluster state, get their voters from the storage layout, and sleep while idle.
+`consensus.groups.service` runs all of them on a node, and `consensus.groups.hosted` reads from and proposes to one.
 """

@@ -1,4 +1,4 @@
-"""Calls about one group: the ledger's own methods, in an envelope that names it."""
+"""RPCs for index groups: the cluster-state group's methods, wrapped in an envelope with the group number."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class GroupRequest:
 @CALLS.message("group.answer")
 @dataclass(frozen=True, slots=True)
 class GroupAnswer:
-    epoch: int  # of the group there: an index means nothing in another one
+    epoch: int  # the group's epoch on the responder; indexes of different epochs are not comparable
     answer: bytes
 
 
@@ -38,24 +38,23 @@ BULK = Method("group.bulk", *_SHAPE, Lane.BULK, Shape.UNARY, early=True, answers
 
 
 class GroupCalls:
-    """How the shells of one group ask and answer: `consensus.replica.transport.Asking` and
-    `consensus.replica.transport.Answering`.
+    """The RPC client and server of one Raft group; implements `Asking` and `Answering`.
 
     Args:
-        number: The group's.
-        peers: Who is asked.
-        epoch: Of the group here.
+        number: The group number.
+        peers: Sends requests to other nodes.
+        epoch: Returns the group's local epoch.
     """
 
     def __init__(self, number: int, peers: Peers, epoch: Callable[[], int]) -> None:
         self._number = number
         self._epoch = epoch
         self.newest_epoch = 0
-        """That any answer came from."""
+        """The newest epoch of this group seen in any response."""
         self._peers = peers
         self.batch = peers.batch
         self.handlers: dict[tuple[str, str], tuple[Method[Any, Any], Callable[..., Any]]] = {}
-        """By the name of the envelope's method, and of their own."""
+        """The registered handlers, keyed by the names of the envelope method and the inner method."""
         self._envelopes: dict[str, Method[GroupRequest, GroupAnswer]] = {}
 
     def register(
@@ -83,23 +82,26 @@ class GroupCalls:
     async def call(
         self, node_id: NodeId, method: Method[RequestT, ResponseT], request: RequestT, *, deadline: float
     ) -> ResponseT:
-        """One that is answered here, too; raises as `Peers.call`, and MissingError if the group does not run there."""
+        """Call a method of this group on a peer. The method must also be registered locally.
+
+        Raises as `Peers.call`, and MissingError if the peer does not host the group.
+        """
         asked = GroupRequest(self._number, method.name, method.codec.encode(request))
         told = await self._peers.call(node_id, self._envelopes[method.name], asked, deadline=deadline)
         self.newest_epoch = max(self.newest_epoch, told.epoch)
         return method.decode_response(told.answer)
 
     def answer(self, method: Method[Any, Any], told: object) -> GroupAnswer:
-        """As it travels."""
+        """Encode a response and wrap it with the group's epoch."""
         return GroupAnswer(self._epoch(), method.codec.encode(told))
 
 
 class Switchboard:
-    """Brings calls to the group that they are about.
+    """Routes incoming RPCs to the Raft group named in their envelope.
 
     Args:
-        server: Where they arrive.
-        calls_of: Those of the group of this number; None if it does not run here.
+        server: Where the RPC methods are registered.
+        calls_of: Returns a group's handlers by number; None if the group does not run here.
     """
 
     def __init__(self, server: RpcServer, calls_of: Callable[[int], GroupCalls | None]) -> None:

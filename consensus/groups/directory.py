@@ -1,7 +1,7 @@
-"""Which groups there are: a part of the ledger, which stays the only authority.
+"""The authoritative list of index groups, a sub-state-machine of the cluster state.
 
-A group is founded by one entry that names all its first voters, so that every node can begin with the same state and
-nothing is ever acknowledged by a founder alone. From then on its own log says who votes.
+One entry creates a group and names all its initial voters, so every node starts from the same state and the founder
+never acknowledges a write alone. After that, the group's own log determines its voters.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from mesh.versioned import Codec
 PART = "groups"
 
 GROUPS_LEVEL = 9
-"""Of a mesh whose nodes all know what this is."""
+"""The first feature level that supports index groups."""
 
 SLOTS = range(1, 17)
-"""The groups that there can be; the ledger is 0."""
+"""The slot numbers available to index groups; the cluster-state group is 0."""
 
 SLOT_BITS = 8
 
 DIRECTORY = Codec()
 
 Stores = tuple[tuple[NodeId, bytes], ...]
-"""Nodes, each with the id of its log; sorted."""
+"""Sorted pairs of a node id and the id of that node's Raft log store."""
 
 
 @DIRECTORY.message("groups.found")
 @dataclass(frozen=True, slots=True)
 class FoundGroup:
-    """Changes nothing if there is one in this slot."""
+    """Creates an index group with these voters, unless the slot already has one."""
 
     slot: int
     voters: Stores
@@ -46,7 +46,7 @@ class FoundGroup:
 @DIRECTORY.message("groups.note-epoch")
 @dataclass(frozen=True, slots=True)
 class NoteEpoch:
-    """The group goes on without a lost majority: who returns from an older epoch only copies."""
+    """Records that a group recovered from quorum loss. Nodes from older epochs may only observe until caught up."""
 
     slot: int
     epoch: int
@@ -54,11 +54,11 @@ class NoteEpoch:
 
 @dataclass(frozen=True, slots=True)
 class GroupRecord:
-    """What the ledger knows of one."""
+    """An index group's record in the cluster state."""
 
     slot: int
-    number: int  # in logs and messages; one that was founded in a history that was given up has another
-    voters: Stores  # the first ones
+    number: int  # used in logs and messages; differs from that of a group created in an abandoned epoch
+    voters: Stores  # the initial voters
     founder: NodeId
     epoch: int
 
@@ -70,24 +70,24 @@ class DirectorySnapshot:
 
 
 def for_directory(change: FoundGroup | NoteEpoch) -> ForPart:
-    """The ledger's entry that carries it."""
+    """Wrap a group directory change in a ledger entry."""
     return ForPart(PART, DIRECTORY.encode(change))
 
 
 class Directory:
-    """The agreed directory at one moment; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine that lists the index groups; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
     def __init__(self) -> None:
         self._groups: dict[int, GroupRecord] = {}
         self.groups: Mapping[int, GroupRecord] = MappingProxyType(self._groups)
-        """By slot."""
+        """The index groups' records, by slot."""
 
     def run(self, payload: bytes, context: Context) -> Result:
         try:
             change: object = DIRECTORY.decode(payload)
-        except ProtocolError as error:  # the same on every node; it was never written by this program
+        except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about groups cannot be read", str(error))
         match change:
             case FoundGroup(slot=slot, voters=voters) if slot in SLOTS and voters:

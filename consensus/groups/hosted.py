@@ -1,4 +1,4 @@
-"""One group beside the ledger as a node uses it: propose, read. What `ledger` is for the ledger, of the same shells."""
+"""A node's interface for proposing to and reading from one index group, as `Ledger` is for the cluster state."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 
 ROUSE_EVERY_S = 1.0
-"""An observer that somebody waits for must not fall asleep over it."""
+"""How often a waiting caller wakes an observer, so that the group does not go to sleep during the wait."""
 
 
 class HostedGroup:
-    """This node's part in it; it runs on the ledger's host from now on.
+    """An index group running on this node. Constructing it adds it to the ledger's host.
 
     Args:
-        record: What the ledger knows of it.
-        group: As the disk had it.
-        ledger: Whose members these are.
-        peers: How they are reached.
+        record: The group's record in the cluster state.
+        group: The Raft group, restored from disk.
+        ledger: Supplies the members and the host.
+        peers: Sends requests to other nodes.
         rng: For jitter.
-        wall_ms: The wall clock that goes into what is appended here.
-        waiting_max: Requests of this node that are not finished.
-        changed: Told when it has fallen asleep or woken up, others lead or vote, or all are to look at its part.
+        wall_ms: The wall clock for entries appended here.
+        waiting_max: The most unfinished requests from this node.
+        changed: Called when the group sleeps or wakes, its leader or voters change, or a consistency check starts.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class HostedGroup:
         self.steward = Steward(record.slot, group)
         self.calls = calls = GroupCalls(record.number, peers, lambda: group.epoch)
         self._me, self._ledger, self._peers, self._changed = group.mark.node_id, ledger, peers, changed
-        self._moved: trio.Event | None = None  # while somebody waits for a change
+        self._moved: trio.Event | None = None  # exists while a task waits for a change
         self._seen: tuple[object, ...] = ()
         self._seen_applied = -1
         self.part.on_damage = ledger.end_with
@@ -85,17 +85,17 @@ class HostedGroup:
         ledger.host.add(Seat(record.number, group, *told, self._sources_of_copies, self.copies.settle))
 
     async def run(self) -> None:
-        """Until cancelled. Raises as `Ledger.run`."""
+        """Run the group's background tasks until cancelled. Raises as `Ledger.run`."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.copies.run)
             nursery.start_soon(self._proposals.run)
 
     def wake(self) -> None:
-        """Something was fed to the group."""
+        """Make the host process this group's output, after the group received input."""
         self._ledger.host.wake(self.number)
 
     def note_members(self) -> None:
-        """The ledger says something else of them."""
+        """Refresh the pull sources and pending proposals after the members or the leader changed."""
         self._ledger.host.refresh_sources(self.number)
         self._proposals.note_change()
 
@@ -107,11 +107,11 @@ class HostedGroup:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether this copy is known to be of an epoch that was given up."""
+        """Whether the local copy is known to predate the group's latest recovery."""
         return self.group.epoch < max(self.group.noted_epoch, self.calls.newest_epoch)
 
     def quorum(self) -> Quorum:
-        """Who decides, and which of them this node reaches."""
+        """Return the group's voters, and which of them this node can reach."""
         voters = self.group.configuration.all_voters()
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
         return Quorum(voters, reached, self.group.leader is not None, self.group.is_hearsay)
@@ -120,11 +120,11 @@ class HostedGroup:
         return self.quorum().text(self._ledger.state.members)
 
     def is_newest(self) -> bool:
-        """See `Ledger.is_newest`."""
+        """Return whether this node holds the leader lease, so that local reads need no read barrier."""
         return self.state.is_whole and not self.is_outdated and self._reads.is_leased()
 
     async def read_barrier(self, *, deadline: float) -> int:
-        """See `Ledger.read_barrier`."""
+        """Wait until the local state includes all completed writes, and return its index; see `Ledger.read_barrier`."""
         with trio.move_on_at(deadline):
             while True:
                 self.rouse()
@@ -135,16 +135,16 @@ class HostedGroup:
         raise unanswered_read(self.quorum(), self._ledger.state.members, is_full=self.group.is_full)
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
-        """See `Ledger.propose`."""
+        """Commit an entry to this group exactly once; see `Ledger.propose`."""
         self.rouse()
         done = committed(await self._proposals.propose(entry, deadline=deadline), self._quorum_text)
-        if self.state.applied < done.index:  # whoever changes something through this node finds it changed here
+        if self.state.applied < done.index:  # so that clients of this node read their own writes
             with trio.move_on_at(min(deadline, trio.current_time() + OWN_WRITE_S)):
                 await self._catch_up(done.index)
         return done
 
     async def wait_moved(self, seconds: float) -> None:
-        """Until the group has done something, and no longer than this."""
+        """Wait up to `seconds` for the group to apply an entry or change its status."""
         self._moved = trio.Event() if self._moved is None else self._moved
         with trio.move_on_after(seconds):
             await self._moved.wait()
@@ -155,18 +155,18 @@ class HostedGroup:
             await self.wait_moved(ROUSE_EVERY_S)
 
     def rouse(self) -> None:
-        """It is needed here."""
+        """Wake the group if it is asleep, and reset its idle timer."""
         was_asleep = self.group.is_asleep
         self.group.rouse(trio.current_time())
         if was_asleep:
             self.wake()
 
-    # --- what the group says ----------------------------------------------------------------------------------
+    # --- the group's output -------------------------------------------------------------------------------------
 
     def _resume(self) -> None:
-        """The file of its part is there."""
+        """Resume the group after its state file has been fetched."""
         self.state.look_at_part()
-        self._seen_applied = -1  # whoever waits for that looks again
+        self._seen_applied = -1  # makes waiting tasks check again
         self.group.rouse(trio.current_time())
         self.group.resume(trio.current_time())
         self.wake()
@@ -201,17 +201,17 @@ class HostedGroup:
                 self.note_members()
             self._changed(self)
 
-    # --- whom to ask ------------------------------------------------------------------------------------------
+    # --- choosing peers -----------------------------------------------------------------------------------------
 
     def _sources_of_copies(self) -> Sequence[NodeId]:
-        """Replicas are told all at once, while an observer may sleep."""
+        """Return the peers to pull the log from, preferring voters, because an observer may be asleep and behind."""
         if self.group.asks_in_vain:
             return self._others()
         voters, linked = self._voters(), self._peers.linked()
         return [node_id for node_id in voters if node_id in linked] or voters
 
     def _voters(self) -> Sequence[NodeId]:
-        """The others that vote, or are to: an observer's copy may be too old to know."""
+        """Return the other voters. An observer adds the desired voters, because its configuration may be stale."""
         voters = {*self.group.configuration.all_voters()}
         if self.group.mode is Mode.OBSERVER:
             voters |= wished_voters(self.slot, self._ledger.state)

@@ -1,13 +1,12 @@
-"""Who lives is kept for each pair of nodes, not for each group: one timer for all that sleep.
+"""Coalesced heartbeats for sleeping Raft groups: liveness is tracked per pair of nodes, with one timer.
 
-A node tells each follower of its sleeping groups once a second, in one notice, which those are. A follower that is
-level with one sleeps, too; one that is not has the leader woken. When the notices of a node cease, all groups that
-slept under it elect.
+Once a second, a node sends each follower one message that lists the sleeping groups it leads. A follower that is caught
+up sleeps too; one that is not wakes the leader. When a node's heartbeats stop, all those groups hold elections.
 
-Observers are told by no leader, whose work would grow with the mesh. Each shows a neighbour now and then how far it is,
-and whichever of the two is behind wakes up and copies.
+Leaders do not contact observers, because that work would grow with the mesh. Instead each observer periodically sends
+its progress to a neighbour, and whichever of the two is behind wakes up and pulls.
 
-A machine: notices come in and go out, groups are woken, time is an argument.
+This module does no I/O, and takes time as an argument.
 """
 
 from __future__ import annotations
@@ -24,7 +23,10 @@ from mesh.versioned import Codec, Limits
 
 TELL_EVERY_S = 1.0
 SILENT_S = 1.7
-"""With the default timing, a notice is then overdue by an election timeout, and failover takes less than 3 s."""
+"""Silence after which a sleeping leader is presumed dead.
+
+With the default timing its heartbeat is then overdue by an election timeout, and failover takes less than 3 s.
+"""
 
 COMPARE_EVERY_S = 3.0
 
@@ -33,7 +35,7 @@ LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
 @dataclass(frozen=True, slots=True)
 class Lull:
-    """Where a group sleeps."""
+    """The term and commit index at which a group's leader went to sleep."""
 
     group: int
     term: int
@@ -42,7 +44,7 @@ class Lull:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a copy is."""
+    """The epoch and applied index of one node's copy of a group."""
 
     group: int
     epoch: int
@@ -52,7 +54,7 @@ class Progress:
 @LIVENESS.message("groups.asleep")
 @dataclass(frozen=True, slots=True)
 class Asleep:
-    """All groups that the sender leads in its sleep, and that the receiver is in."""
+    """A heartbeat that lists all sleeping groups that the sender leads and the receiver belongs to."""
 
     lulls: tuple[Lull, ...]
 
@@ -60,7 +62,7 @@ class Asleep:
 @LIVENESS.message("groups.compare")
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """All groups that the sender observes in its sleep."""
+    """Reports the sender's progress in all sleeping groups that it observes."""
 
     copies: tuple[Progress, ...]
 
@@ -68,7 +70,7 @@ class Compare:
 @LIVENESS.message("groups.rouse")
 @dataclass(frozen=True, slots=True)
 class Rouse:
-    """The sender has not the same of these as the receiver has told."""
+    """Asks the receiver to wake these groups, because the sender's position differs from the one it was sent."""
 
     groups: tuple[int, ...]
 
@@ -81,12 +83,12 @@ class Notice:
 
 @dataclass(frozen=True, slots=True)
 class LivenessOutput:
-    send: tuple[tuple[NodeId, Notice], ...]  # they may be lost
+    send: tuple[tuple[NodeId, Notice], ...]  # may be lost
     fed: tuple[int, ...]  # groups whose output is to be taken
 
 
 class Liveness:
-    """Of one node."""
+    """Sends and monitors the coalesced heartbeats for all sleeping Raft groups of one node."""
 
     def __init__(self, me: NodeId, stall_s: float = STALL_S) -> None:
         self._me = me
@@ -95,8 +97,8 @@ class Liveness:
         self._neighbours: Sequence[NodeId] = ()
         self._turn = 0
         self._telling: dict[NodeId, Notice] = {}
-        self._heard: dict[NodeId, float] = {}  # of those that groups sleep under here
-        self._level: dict[NodeId, Notice] = {}  # their last notices, if all groups in them still sleep by those
+        self._heard: dict[NodeId, float] = {}  # last heartbeat from each leader of a locally sleeping group
+        self._level: dict[NodeId, Notice] = {}  # each leader's last message, while all its groups still sleep
         self._tell_at = self._compare_at = ASLEEP
         self._send: list[tuple[NodeId, Notice]] = []
         self._fed: dict[int, None] = {}
@@ -105,11 +107,11 @@ class Liveness:
         self._groups[number] = group
 
     def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
-        """The trusted nodes that this one has links with."""
+        """Set the linked trusted nodes with which sleeping observers compare their progress."""
         self._neighbours = neighbours
 
     def look(self, now: float) -> None:
-        """A group has fallen asleep, or woken up."""
+        """Recompute the heartbeats and timers after a group went to sleep or woke up."""
         lulls: dict[NodeId, list[Lull]] = {}
         for number, group in self._groups.items():
             if (lull := group.lull) is not None:
@@ -126,11 +128,11 @@ class Liveness:
         self._level.clear()
 
     def receive(self, now: float, sender: NodeId, notice: Notice) -> None:
-        """It may be late, doubled or out of order: at worst something wakes for nothing."""
+        """Handle a liveness message. A late, duplicated or reordered one at worst wakes a group needlessly."""
         match notice.body:
             case Asleep(lulls=lulls):
                 self._heard[sender] = now
-                if self._level.get(sender) is notice:  # as nearly always
+                if self._level.get(sender) is notice:  # the common case: nothing changed
                     for lull in lulls:
                         self._groups[lull.group].hear_leader(now)
                 elif self._follow(now, sender, lulls):
@@ -142,7 +144,7 @@ class Liveness:
                     self._rouse(now, number)
 
     def _follow(self, now: float, leader: NodeId, lulls: Sequence[Lull]) -> bool:
-        """Returns whether all of these sleep under it now."""
+        """Put local followers to sleep or wake them to match a leader's list; return whether all listed ones sleep."""
         told = {lull.group: lull for lull in lulls}
         unlike, asleep = [], 0
         for number, group in self._groups.items():
@@ -211,5 +213,5 @@ class Liveness:
 
 
 def _next(now: float, every_s: float) -> float:
-    """On the beat of all else that a node at rest does."""
+    """Return the next multiple of `every_s`, so that an idle node's timers all fire together."""
     return (floor(now / every_s) + 1) * every_s

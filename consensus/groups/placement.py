@@ -1,7 +1,8 @@
-"""Who should vote in a group: those whom the layout names at its place on the ring. Pure.
+"""Pure functions that choose an index group's desired voters from the storage layout.
 
-This is the wish, and a group's own configuration the fact. A group has as many voters as the ledger, so that it
-outlives as much: the three who hold its partition, then those of the following ones, in as many zones as there are.
+A group has as many voters as the cluster-state group, so it tolerates as many failures. They are the three holders of
+the partition at its position on the ring, then those of the following partitions, spread over zones. The actual voters
+are in the group's own Raft configuration.
 """
 
 from __future__ import annotations
@@ -16,13 +17,14 @@ from consensus.ledger.voters import VOTERS_KEPT, is_eligible, may_keep_vote, vot
 from mesh.names import NodeId
 
 ARC = PARTITIONS // len(SLOTS)
-"""Partitions from one group's place to the next one's."""
+"""The number of partitions between the ring positions of consecutive groups."""
 
 
 def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()) -> frozenset[NodeId]:
-    """As this copy of the ledger has it. Who is out stays one of the present `voters` where nobody else could be.
+    """Return a group's desired voters according to the local cluster state.
 
-    So does a node that is stopped with `freecloud down`, if fewer than `VOTERS_KEPT` would remain.
+    A current voter that is marked out stays if no node can replace it. So does one that is stopped with `freecloud
+    down`, if fewer than `VOTERS_KEPT` would remain.
     """
     members = {node_id: member for node_id, member in ledger.active_members().items() if is_eligible(member)}
     left: dict[NodeId, None] = {}
@@ -45,7 +47,7 @@ def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()
 
 
 def _along_the_ring(slot: int, ledger: LedgerState) -> Iterator[NodeId]:
-    """With repetitions; in the end those whom the table does not name there."""
+    """Yield voter candidates, with repeats: the holders of the group's partitions in ring order, then all members."""
     if (table := ledger.layout.table) is not None:
         first = SLOTS.index(slot) * ARC
         for partition in range(first, first + ARC):

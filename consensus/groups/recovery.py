@@ -1,8 +1,8 @@
-"""`freecloud recover` for the groups beside the ledger: each goes on from its own best survivor.
+"""`freecloud recover` for index groups: each continues from the survivor with its best log.
 
-A group has other voters than the ledger, so either may have lost its majority while the other has not. One counts as
-lost only if those of its voters who answer, and remember what they promised, are no quorum: then no leader can arise
-beside the new one. Who returns later learns of the new epoch from the ledger, before it takes part in anything.
+A group's voters differ from the cluster-state group's, so either may lose its quorum alone. A group counts as lost only
+if its reachable voters with intact Raft state are not a quorum, so they cannot elect a rival to the new leader. A node
+that returns later learns the new epoch from the cluster state before it takes part.
 """
 
 from __future__ import annotations
@@ -35,29 +35,29 @@ RECOVERY = Codec()
 
 @dataclass(frozen=True, slots=True)
 class Remains:
-    """What one node has of one group."""
+    """A surviving node's log position and status in one group, reported for recovery."""
 
     node_id: NodeId
     group: int
     epoch: int
-    announced: int  # the highest number of an epoch that anybody was about to open
+    announced: int  # the highest epoch number reserved for a recovery
     is_complete: bool
     term: int  # of its last entry
     index: int
     configuration: Configuration
-    remembers: bool  # it is the memory that the group has enrolled, and no copy of it
-    is_copy: bool  # its home is one, and will be given up unless the ledger goes on from there
+    remembers: bool  # its Raft state is the one that the group enrolled, and not a clone
+    is_copy: bool  # its state directory is a clone, which is discarded unless the ledger recovers from it
 
     @property
     def rank(self) -> tuple[int, bool, int, int, NodeId]:
-        """As `consensus.ledger.recovery.Survivor`."""
+        """The sort key for choosing the best survivor, as in `consensus.ledger.recovery.Survivor`."""
         return (self.epoch, self.is_complete, self.term, self.index, self.node_id)
 
 
 @RECOVERY.message("groups.remains-request")
 @dataclass(frozen=True, slots=True)
 class RemainsRequest:
-    """What do you have of each group?"""
+    """Requests a node's log position and status in every index group."""
 
 
 @RECOVERY.message("groups.remains")
@@ -69,7 +69,7 @@ class AllRemains:
 @RECOVERY.message("groups.next-epoch")
 @dataclass(frozen=True, slots=True)
 class NextEpoch:
-    """Note durably that this one is about to be opened; and open it, if you are the best survivor."""
+    """Asks a survivor to reserve an epoch number durably and, if `opens` is set, to open that epoch."""
 
     group: int
     number: int
@@ -88,21 +88,21 @@ NEXT_EPOCH = Method("groups.next-epoch", NextEpoch, InEpoch, *_ASKED, early=True
 
 
 def is_lost(survivors: Sequence[Remains]) -> bool:
-    """Whether a group needs an operator's word; the best survivor is the first."""
+    """Return whether a group has lost its quorum or its state file. `survivors` must be sorted best first."""
     best = survivors[0]
     counting = [each.node_id for each in survivors if each.remembers and each.epoch == best.epoch]
     return not (best.is_complete and quorum.is_quorum(best.configuration, counting))
 
 
 class GroupRecovery:
-    """Finds the groups that have lost their majority, and has them go on.
+    """Finds the index groups that have lost their quorum, and recovers them.
 
     Args:
-        groups: Those of this node.
-        ledger: Told of new epochs.
-        peers: How survivors are asked.
-        server: Where the methods are registered.
-        is_copy: Whether this home is a copy that the mesh has not taken back.
+        groups: This node's groups.
+        ledger: Where new epochs are recorded.
+        peers: Sends requests to the survivors.
+        server: Where the RPC methods are registered.
+        is_copy: Whether this state directory is a clone that the mesh has not accepted.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class GroupRecovery:
         server.register(NEXT_EPOCH, self._serve_next_epoch)
 
     async def run(self) -> None:
-        """Tell the ledger of epochs that it does not know, until cancelled: who opened one may not have lived to."""
+        """Keep recording new group epochs in the cluster state, in case the node that opened one crashed."""
         while True:
             news = self._groups.news
             try:
@@ -127,26 +127,26 @@ class GroupRecovery:
                 await news.wait()
 
     async def tell_ledger(self, *, deadline: float) -> None:
-        """Of the epochs that this node's groups are in. Raises as `Ledger.propose`."""
+        """Record local group epochs that the cluster state does not know yet. Raises as `Ledger.propose`."""
         for slot, hosted in tuple(self._groups.hosted.items()):
             if hosted.group.epoch > hosted.group.noted_epoch:
                 await self._ledger.propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), deadline=deadline)
 
     async def lost(self, *, deadline: float) -> dict[int, list[Remains]]:
-        """By their numbers, each with its survivors, the best first. Nothing is changed."""
+        """Return the groups that need recovery by number, each with its survivors, best first. Changes nothing."""
         found: dict[int, list[Remains]] = {}
         until = min(deadline, trio.current_time() + ASK_S)
         alive: set[int] = set()
 
         async def ask(node_id: NodeId) -> None:
-            with suppress(FreecloudError):  # not a survivor, as far as can be seen from here
+            with suppress(FreecloudError):  # unreachable, so not counted as a survivor
                 for remains in (await self._peers.call(node_id, REMAINS, RemainsRequest(), deadline=until)).groups:
                     found.setdefault(remains.group, []).append(remains)
 
         async def try_out(hosted: HostedGroup) -> None:
             with suppress(FreecloudError):
                 await hosted.read_barrier(deadline=until)
-                alive.add(hosted.number)  # others reach whom this node does not
+                alive.add(hosted.number)  # it has a quorum, even if this node cannot reach all of it
 
         async with trio.open_nursery() as nursery:
             for member in self._ledger.state.active_members().values():
@@ -159,16 +159,16 @@ class GroupRecovery:
         return {number: them for number, them in sorted(found.items()) if number not in alive and is_lost(them)}
 
     async def recover(self, survivors: Sequence[Remains], *, stays: NodeId | None, deadline: float) -> None:
-        """Have the best of a group's survivors open its next epoch. An operator's decision alone.
+        """Make a group's best survivor open the next epoch. Only an operator may trigger this.
 
         Args:
-            survivors: As `lost` has them.
-            stays: From whom the ledger is about to go on. No other copy of a home outlives that, so none is chosen;
-                what it has applied, the others have copied from it by now.
-            deadline: For all of it.
+            survivors: As returned by `lost`.
+            stays: The node from which the cluster state is about to recover. All other cloned state directories are
+                then discarded, so they are chosen last; their peers have already pulled what they applied.
+            deadline: For the whole operation.
 
         Raises:
-            FreecloudError: A survivor has gone since, or somebody else was quicker.
+            FreecloudError: A survivor has become unreachable, or another recovery started first.
         """
         survivors = sorted(survivors, key=lambda each: each.is_copy and each.node_id != stays)
         best = survivors[0]
@@ -179,7 +179,7 @@ class GroupRecovery:
             await self._peers.call(each.node_id, NEXT_EPOCH, asked, deadline=deadline)
 
     async def see_through(self, numbers: Collection[int], *, deadline: float) -> None:
-        """Wait until these groups work again, as seen from here, and the ledger knows. Raises as `Ledger.propose`."""
+        """Wait until these recovered groups serve reads, then record their epochs. Raises as `Ledger.propose`."""
         for hosted in await self._groups.open_all(deadline=deadline):
             if hosted.number in numbers:
                 await hosted.read_barrier(deadline=deadline)

@@ -1,7 +1,7 @@
-"""All groups beside the ledger on one node: opened as the ledger names them, kept where they belong, put to rest.
+"""Runs a node's index groups: opens those in the cluster state, reconciles their voters and closes idle files.
 
-The shell of `liveness` and of the stewards, with one timer for all. The groups themselves run on the ledger's host:
-one log, one writer, one fsync for all.
+One timer drives `consensus.groups.liveness` and all membership reconcilers. The groups themselves run on the ledger's
+host, and share its log, writer and fsyncs.
 """
 
 from __future__ import annotations
@@ -45,22 +45,25 @@ NOTICE: Method[Notice, None] = Method(
 )
 
 REST_AFTER_S = 10.0
-"""Asleep and unread for so long at least, a group closes its file and shortens its log."""
+"""A group that is asleep and unread for at least this long closes its file and compacts its log."""
 
 TAIL_BYTES, AWAITING_TAIL_BYTES = 16 * 1024, 512 * 1024
-"""Of that log, all of which lies in memory. Who has missed more fetches the group's file: so more while one is out."""
+"""The in-memory log that an idle group retains, normally and while a node is marked out.
+
+A node that has missed more must fetch the group's whole state file.
+"""
 
 
 class Groups:
-    """This node's part in them.
+    """Manages all index groups on this node.
 
     Args:
-        me: This start of it.
-        ledger: Names them, and has their host.
-        peers: How others are reached.
-        server: Where the methods are registered.
-        open_part: Opens what the group of this record keeps on the disk; blocks.
-        config: Of each group.
+        me: Identifies this node's Raft state and current boot.
+        ledger: Lists the groups, and owns the host that runs them.
+        peers: Sends messages to other nodes.
+        server: Where the RPC methods are registered.
+        open_part: Opens a group's state file; blocks.
+        config: The settings of every group.
         rng: For timeouts and jitter.
         wall_ms: The wall clock.
     """
@@ -81,15 +84,15 @@ class Groups:
         self._open_part, self._config, self._rng, self._wall_ms = open_part, config, rng, wall_ms
         self._hosted: dict[int, HostedGroup] = {}
         self.hosted: Mapping[int, HostedGroup] = self._hosted
-        """By slot: all that the ledger names, but for a moment after it has named one."""
+        """The open groups, by slot. A newly created group appears here after a short delay."""
         self._by_number: dict[int, HostedGroup] = {}
         self._parts: dict[int, RestingPart] = {}
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id, config.stall_s)
         self._sleep = Sleep(patient=True)
-        self._unlooked: dict[int, HostedGroup] = {}  # their stewards have not seen what has changed
+        self._unlooked: dict[int, HostedGroup] = {}  # groups with changes that their reconcilers have not seen
         self._steward_at = self._rest_at = ASLEEP
-        self._used: set[int] = set()  # slots, since the last look for files to close
+        self._used: set[int] = set()  # slots used since the last sweep for idle files
         self._unrested: set[int] = set()
         self._news = trio.Event()
         self._is_named = False
@@ -97,7 +100,7 @@ class Groups:
         Switchboard(server, self._calls_of)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part until cancelled; started when all are open that the ledger names. Raises as `Ledger.run`."""
+        """Open the known groups, report as started, and run until cancelled. Raises as `Ledger.run`."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             nursery.start_soon(self._drive)
             nursery.start_soon(self._follow_links)
@@ -108,10 +111,10 @@ class Groups:
                     await changes.receive()
                 is_whole = await self._follow_ledger(nursery)
 
-    # --- what others ask of them ------------------------------------------------------------------------------
+    # --- requests -----------------------------------------------------------------------------------------------
 
     async def open(self, slot: int, *, deadline: float) -> HostedGroup | None:
-        """The group in this slot; None if this node's copy of the ledger names none.
+        """Return the group in a slot once it is open; None if the local cluster state lists none.
 
         Raises:
             DeadlineError: Its files were not opened in time.
@@ -121,12 +124,14 @@ class Groups:
         return self._hosted.get(slot)
 
     async def open_all(self, *, deadline: float) -> list[HostedGroup]:
-        """All that this node's copy of the ledger names. Raises as `open`."""
+        """Return all groups in the local cluster state, once they are open. Raises as `open`."""
         found = [await self.open(slot, deadline=deadline) for slot in sorted(self._ledger.state.directory.groups)]
         return [hosted for hosted in found if hosted is not None]
 
     async def found(self, slot: int, *, deadline: float) -> HostedGroup:
-        """The same, founded if there is none: by the ledger's voters, for these are seen to have a quorum by that.
+        """Return the group in a slot, creating it if necessary.
+
+        Its initial voters are the ledger's, because committing its creation proves that they have a quorum.
 
         Raises:
             FreecloudError: As `Ledger.propose`.
@@ -141,7 +146,7 @@ class Groups:
         return hosted
 
     def note_used(self, slot: int) -> None:
-        """Somebody reads its file, which has to be closed again some time."""
+        """Record that a group's file is in use, and schedule closing it once it is idle."""
         if slot not in self._used:
             self._used.add(slot)
             self._unrested.add(slot)
@@ -150,7 +155,7 @@ class Groups:
                 self._sleep.wake()
 
     async def read_barriers(self, *, deadline: float) -> dict[int, FreecloudError]:
-        """`read_barrier` of all that this node knows of, at once; returns why some failed, by slot."""
+        """Run a read barrier on all known groups concurrently, and return the failures by slot."""
         failures: dict[int, FreecloudError] = {}
 
         async def ask(hosted: HostedGroup) -> None:
@@ -166,9 +171,9 @@ class Groups:
         return failures
 
     async def retire_keys(self, hosted: HostedGroup, *, deadline: float) -> int:
-        """Have it refuse what the ledger here would; returns the oldest generation that it takes then.
+        """Make a group refuse data encrypted under retired keys; return the oldest key generation that it accepts.
 
-        Its leader does that unasked, but nobody knows when. Raises as `Ledger.propose`.
+        Its leader also does this by itself, but with an unknown delay. Raises as `Ledger.propose`.
         """
         done = await hosted.propose(for_group(seals := seals_of(self._ledger.state)), deadline=deadline)
         if hosted.state.applied < done.index or hosted.is_outdated:
@@ -176,7 +181,7 @@ class Groups:
         return seals.generation
 
     async def retire_keys_of_all(self, *, deadline: float) -> None:
-        """`retire_keys` where that can be had: a group without a quorum takes nothing at all."""
+        """Call `retire_keys` on every group. Failures are ignored, as a group without a quorum accepts no writes."""
 
         async def retire(hosted: HostedGroup) -> None:
             with suppress(FreecloudError):
@@ -187,7 +192,7 @@ class Groups:
                 nursery.start_soon(retire, hosted)
 
     def leaning_on(self, node_id: NodeId, living: Collection[NodeId]) -> list[int]:
-        """The slots of the groups that have a quorum of the living with this node, and none without it."""
+        """Return the slots of the groups whose live voters form a quorum only if this node is included."""
         others = set(living) - {node_id}
         return [
             slot
@@ -199,35 +204,35 @@ class Groups:
     async def until_free_of(
         self, node_id: NodeId, living: Callable[[], Collection[NodeId]], *, deadline: float
     ) -> list[int]:
-        """Wait until no group leans on this node; returns the slots of those that still do at the deadline."""
+        """Wait until no group needs this node for its quorum; return the slots that still do at the deadline."""
         while (slots := self.leaning_on(node_id, living())) and trio.current_time() < deadline:
             for slot in slots:
-                self._hosted[slot].rouse()  # an observer would hear of it seconds later
+                self._hosted[slot].rouse()  # a sleeping observer would learn of the change seconds later
             with suppress(DeadlineError):
                 await self.wait_news(min(deadline, trio.current_time() + ROUSE_EVERY_S))
         return slots
 
     async def until_others_lead(self, *, deadline: float) -> None:
-        """Of a node that is draining: wait until its stewards have handed over what they can, or the time is up."""
+        """Wait until this draining node has handed over the group leaderships that it can, or until the deadline."""
         with suppress(DeadlineError):
             while any(each.is_leader and each.steward.again_at < ASLEEP for each in self._hosted.values()):
                 await self.wait_news(deadline)
 
     async def wait_news(self, deadline: float, what: str = "timed out waiting for a change") -> None:
-        """Until the ledger has changed, or what `HostedGroup` tells of. Raises DeadlineError, which says `what`."""
+        """Wait for the cluster state or a group's status to change. Raises DeadlineError with the message `what`."""
         with trio.move_on_at(deadline):
             return await self._news.wait()
         raise DeadlineError(what)
 
     @property
     def news(self) -> trio.Event:
-        """Set by the next of such changes."""
+        """An event that is set at the next change of the cluster state or of a group's status."""
         return self._news
 
     # --- following the ledger ---------------------------------------------------------------------------------
 
     async def _follow_ledger(self, nursery: trio.Nursery) -> bool:
-        """Returns False if the disk had no room to open some group."""
+        """Open and update groups to match the cluster state. Return False if a full disk kept any from opening."""
         is_whole = True
         for slot, record in sorted(self._ledger.state.directory.groups.items()):
             try:
@@ -251,11 +256,11 @@ class Groups:
     async def _open(self, record: GroupRecord) -> HostedGroup:
         host, mesh = self._ledger.host, self._ledger.state.mesh
         assert mesh is not None, "a member has founded it"
-        # The log hands its entries over once: who tried again without them would vote as one that has promised nothing.
+        # The store returns a group's recovered state only once. A retry without it would forget its votes and log.
         recovered = self._unopened.setdefault(record.number, host.store.recovered(record.number))
         snapshot = await trio.to_thread.run_sync(partial(host.snapshots.newest, record.number, covering=recovered.base))
         if record.slot in self._parts:
-            self._parts[record.slot].rest()  # of the last try
+            self._parts[record.slot].rest()  # left open by the previous attempt
         part = self._parts[record.slot] = await trio.to_thread.run_sync(self._open_part, record)
         group = SleepingGroup(
             self._config,
@@ -322,7 +327,7 @@ class Groups:
         for slot, hosted in self._hosted.items():
             if slot in unlooked or now >= hosted.steward.again_at:
                 is_news = hosted.group.admit(now, is_admitted=self._is_named and not hosted.is_outdated)
-                if hosted.is_outdated:  # should it have to begin anew, then before it votes anywhere again
+                if hosted.is_outdated:  # if it must resync, find out before this node votes anywhere again
                     hosted.rouse()
                 if hosted.steward.look(now, ledger, self._wall_ms()) or is_news:
                     hosted.wake()
@@ -360,4 +365,4 @@ class Groups:
         self._used.clear()
         self._rest_at = now + REST_AFTER_S if self._unrested else ASLEEP
         if not self._unrested:
-            give_back()  # pages and entries of all of them, long after the busy time has ended
+            give_back()  # return the idle groups' freed pages and entries to the OS

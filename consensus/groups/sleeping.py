@@ -1,9 +1,8 @@
-"""A group beside the ledger: it takes part only while the ledger vouches for this node, and has no timer while idle.
+"""A Raft group that sleeps (stops its timers) while idle, and votes only once this node's boot is registered.
 
-A leader falls asleep by itself, when nothing was asked of it for a while and all who live have everything. Its
-followers do so when they hear that from its node (`liveness`). An observer does when nothing has come for a while.
-Any request and any message wakes a replica; that a sleeping leader has died is noticed by `liveness`, for all its
-groups at once.
+A leader goes to sleep when it has had no requests for a while and all live followers are caught up. Followers sleep
+when its node reports that, and an observer when no entries have arrived for a while. Any request or message wakes a
+replica. `consensus.groups.liveness` detects a sleeping leader's failure, for all its groups at once.
 """
 
 from __future__ import annotations
@@ -26,24 +25,27 @@ from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
 
 IDLE_ELECTIONS = 2
-"""So many of the longest election timeouts without a request: all that its leader knows of who lives is fresh then."""
+"""Idle time before a leader sleeps, in maximum election timeouts; by then it knows which followers are alive."""
 
 OBSERVING_S = 6.0
-"""Without news; longer than a question of its stays open."""
+"""Time without new entries before an observer sleeps; longer than one long poll."""
 
 PATIENCE_S = 1.2
-"""After its leader's last notice, before the timeout of a follower that was woken alone begins: the next is due."""
+"""A woken follower starts its election timer this long after its leader's last heartbeat, when the next is due."""
 
 FIRST_STAND_S, FIRST_STANDS = 0.03, 20
-"""The founder stands again and again, until the others have heard of the group: somebody waits for it."""
+"""Interval and number of a new group's first campaigns, repeated until the other voters have opened the group.
+
+The interval is short because a client is waiting.
+"""
 
 
 class SleepingGroup(Group):
-    """See `Group`; it begins as an observer, until `admit`.
+    """A `Group` that stops its timers while idle. It is an observer until `admit` lets it become a replica.
 
     Args:
-        record: What the ledger knows of it.
-        snapshot: The newest readable one; None if it never had one.
+        record: The group's record in the cluster state.
+        snapshot: The newest readable snapshot; None if there never was one.
     """
 
     def __init__(
@@ -62,12 +64,12 @@ class SleepingGroup(Group):
         self.state = state
         self.mark = me
         self.noted_epoch = record.epoch
-        """In the ledger, as far as this node knows."""
+        """The group's epoch according to the local cluster state."""
         self.is_asleep = False
         self.sleeps_under: NodeId | None = None
-        """The leader, of a follower that sleeps."""
+        """The leader, if this node is a sleeping follower."""
         self._is_admitted = False
-        self._used_at, self._used_to = now, 0  # when it was last needed, and how far it had applied then
+        self._used_at, self._used_to = now, 0  # time and applied index at its last use
         self._stands_left = FIRST_STANDS if record.founder == me.node_id else 0
         self._stand_at = ASLEEP
         super().__init__(
@@ -83,13 +85,13 @@ class SleepingGroup(Group):
             now=now,
         )
 
-    # --- taking part ------------------------------------------------------------------------------------------
+    # --- admission ----------------------------------------------------------------------------------------------
 
     def admit(self, now: float, *, is_admitted: bool) -> bool:
-        """Whether this node may be a replica; returns whether that is news.
+        """Set whether this node may be a replica, and return whether that changed.
 
-        It may when the ledger has named this start, which it does for no old copy of a home, and knows of no
-        later epoch of this group. Until then it copies, and promises nothing.
+        It may once the cluster state has registered this boot, which rules out stale clones, and records no later epoch
+        for this group. Until then it only pulls the log, and neither votes nor acknowledges entries.
         """
         if is_admitted == self._is_admitted:
             return False
@@ -99,12 +101,12 @@ class SleepingGroup(Group):
 
     @property
     def has_opened_epoch(self) -> bool:
-        """See `GroupCore.has_opened_epoch`."""
+        """Whether this node opened the current epoch as sole voter; see `GroupCore.has_opened_epoch`."""
         return self._core.has_opened_epoch()
 
     @property
     def is_quiet(self) -> bool:
-        """Nothing is on its way to the disk."""
+        """Whether no log write or snapshot save is pending."""
         return self._core.log.is_quiet
 
     def _choose_mode(self) -> None:
@@ -124,7 +126,7 @@ class SleepingGroup(Group):
             self._stand_at = self._core.now
 
     def _stand(self, now: float) -> None:
-        """As if a leader had gone; votes and promises count as ever."""
+        """Campaign in a new group as if its leader had failed. The usual voting rules apply."""
         self._stands_left -= 1
         if self._replica is None or self._replica.raft.term or not self._stands_left:
             self._stand_at = ASLEEP
@@ -133,7 +135,7 @@ class SleepingGroup(Group):
             self._stand_at = now + FIRST_STAND_S
 
     def recover(self, now: float, number: int) -> int | Refusal:
-        """Whoever asks has found that there is no quorum: a leader that it still knows of is one that sleeps."""
+        """Open the next epoch. The caller has found no quorum, so a leader remembered from sleep is forgotten."""
         self.rouse(now)
         if self._core.log.is_quiet:
             self._become_observer()
@@ -143,7 +145,7 @@ class SleepingGroup(Group):
     # --- sleeping ---------------------------------------------------------------------------------------------
 
     def rouse(self, now: float, *, is_deserted: bool = False) -> None:
-        """It is needed; `is_deserted`: its leader's node has fallen silent."""
+        """Wake the group and reset its idle timer. `is_deserted` means that its leader's node has gone silent."""
         self._core.now = self._used_at = now
         if not self.is_asleep:
             return
@@ -151,11 +153,11 @@ class SleepingGroup(Group):
             patience_s = max(0.0, self._core.heard_at + PATIENCE_S - now)
             self._replica.raft.sleep.end(now, patience_s=None if is_deserted else patience_s)
             self._replica.raft.tick(now)
-            self._replica.started_at = now  # it has not missed its leader so far
+            self._replica.started_at = now  # time asleep does not count as time without a leader
         self.is_asleep, self.sleeps_under = False, None
 
     def sleep_under(self, now: float, leader: NodeId, term: int, commit: int) -> bool:
-        """This leader sleeps, having committed so much. Returns False if it has to wake, for this replica's sake."""
+        """Sleep if caught up with a leader that sleeps at this position. Return False if that leader must wake."""
         if self._replica is None:
             if commit > self.state.applied:
                 self.rouse(now)
@@ -170,18 +172,18 @@ class SleepingGroup(Group):
         return True
 
     def hear_leader(self, now: float) -> None:
-        """The node that it sleeps under lives."""
+        """Record a heartbeat from the node that leads this sleeping group."""
         self._core.heard_at = now
 
     @property
     def lull(self) -> tuple[int, int] | None:
-        """Term and commit index of a leader that sleeps; None for anybody else."""
+        """The term and commit index if this node is a sleeping leader; otherwise None."""
         if self._replica is None or not (self.is_asleep and self.is_leader):
             return None
         return self._replica.raft.term, self._replica.raft.commit
 
     def shrink(self, tail_bytes: int) -> bool:
-        """Let go of what its log holds beyond about so long a tail; returns whether there is any."""
+        """Request compaction of the log to about `tail_bytes`, and return whether any is needed."""
         log, applied = self.log, self.state.applied
         if not self.state.is_complete or size_of(log.entries(log.base + 1, applied)) <= tail_bytes + tail_bytes // 4:
             return False
@@ -227,13 +229,13 @@ class SleepingGroup(Group):
 
     def take_output(self) -> GroupOutput:
         if not self._is_admitted:
-            self._choose_mode()  # also of one that leads: as the only voter it would never learn otherwise
+            self._choose_mode()  # even for a leader, because a sole voter would otherwise never step down
         output = super().take_output()
         if output.applied_to != self._used_to:
             self._used_at, self._used_to = self._core.now, output.applied_to
         return output
 
-    # --- what wakes it ----------------------------------------------------------------------------------------
+    # --- inputs that wake the group -----------------------------------------------------------------------------
 
     def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
         self.rouse(now)
@@ -281,13 +283,13 @@ class SleepingGroup(Group):
             super().peer_link_closed(now, node_id)
 
     def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
-        """It sleeps on. Also raises UnavailableError, while it cannot tell another history from its own."""
+        """Serve a pull without waking the group. Raises UnavailableError until caught up with the last recovery."""
         if self.epoch < self.noted_epoch:
-            # Who took its entries would be fenced for them, begin anew, and take them again from whom it had told.
+            # A peer that pulled these entries would be fenced, resync, and get them back from nodes that it served.
             raise UnavailableError("this node's copy predates the last recovery")
         applied, term = self._core.position()
         if request.epoch < self.epoch and request.after_index > applied and epoch_of(term) < self.epoch:
             raise UnavailableError("this node has not caught up since the last recovery")
         answer = super().serve_pull(now, request)
-        is_out_of_touch = self.is_asleep and self._replica is None  # it would not hear of news: let others be asked
+        is_out_of_touch = self.is_asleep and self._replica is None  # it may be stale, so send the peer elsewhere
         return replace(answer, leader=None, heard_ms_ago=NEVER_MS) if is_out_of_touch else answer

@@ -1,7 +1,7 @@
-"""What the log of a group beside the ledger amounts to: one stored part, and what it takes to keep that right.
+"""The state machine of an index group: one file-backed sub-state-machine, plus sessions and membership data.
 
-A group cannot look into the ledger while it applies, for the two logs have no common order. So what it has to know of
-the mesh, its leader writes into its own log: whose memory counts, and which keys are too old.
+A group cannot read the cluster state while applying, because the two logs have no common order. So its leader copies
+what it needs into the group's own log: each node's valid Raft store id, and which data keys are retired.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from mesh.names import NodeId
 from mesh.versioned import Codec
 
 OWN = "group"
-"""In place of a part's name. Such entries may be applied twice, and need no session."""
+"""The `ForPart` name of a group's own bookkeeping entries, which are idempotent and need no session."""
 
 SESSIONS_MAX, SESSIONS_OF_ONE_MAX = 1000, 80
-"""A node uses up to 64 at once."""
+"""Limits on proposal sessions, per group and per node. A node uses up to 64 at once."""
 
 GROUP = Codec()
 
@@ -36,8 +36,10 @@ GROUP = Codec()
 @GROUP.message("group.enrol")
 @dataclass(frozen=True, slots=True)
 class Enrol:
-    """This memory of a node is the one that counts. Appended by the leader alone, while the node is in no
-    configuration: what another memory of it has promised binds nobody then."""
+    """Registers the id of a node's valid Raft store in this group.
+
+    Only the leader appends it, while the node is outside the configuration, so its old store's votes no longer matter.
+    """
 
     node_id: NodeId
     store_id: bytes
@@ -46,9 +48,9 @@ class Enrol:
 @GROUP.message("group.seals")
 @dataclass(frozen=True, slots=True)
 class Seals:
-    """Nothing is taken any more that was sealed under a data key before this generation."""
+    """Makes the group refuse data that was encrypted under a data key older than `generation`."""
 
-    epoch: int  # of the ledger that says so; a later one may have lost some generations
+    epoch: int  # the cluster state's epoch, because a recovery may lose key generations
     generation: int
 
 
@@ -59,22 +61,22 @@ class GroupSnapshot:
     stores: Stores
     seals: tuple[int, int]
     sessions: tuple[Session, ...]  # by id
-    mark: bytes  # of the part
+    mark: bytes  # the state file's snapshot marker
 
 
 def for_group(change: Enrol | Seals) -> ForPart:
-    """The entry that carries it."""
+    """Wrap a bookkeeping change in an entry for an index group's log."""
     return ForPart(OWN, GROUP.encode(change))
 
 
 def genesis(record: GroupRecord) -> tuple[SnapshotMeta, bytes]:
-    """The snapshot that every node begins this group with."""
+    """Return the initial snapshot from which every node starts this group."""
     configuration = configuration_of(frozenset(node_id for node_id, _ in record.voters))
     return SnapshotMeta(0, 0, configuration), GROUP.encode(GroupSnapshot(0, record.voters, (0, 0), (), b""))
 
 
 def enrolled(machine: StateMachine) -> PeerFacts:
-    """What a group's state says of nodes' memories. The ledger judges their starts (`SleepingGroup.admit`)."""
+    """Return a lookup of the store ids enrolled in a group. Boots are checked separately, by `SleepingGroup.admit`."""
     assert isinstance(machine, GroupState), "the ledger has facts of its own"
 
     def fact_of(node_id: NodeId) -> PeerFact | None:
@@ -85,10 +87,10 @@ def enrolled(machine: StateMachine) -> PeerFacts:
 
 
 class GroupState:
-    """The agreed state at one index; see `StateMachine`.
+    """The replicated state of an index group; implements `StateMachine`.
 
     Args:
-        part: What the group is for; it belongs to this.
+        part: The file-backed sub-state-machine with the group's data; this object owns it.
     """
 
     def __init__(self, part: StoredPart) -> None:
@@ -96,34 +98,34 @@ class GroupState:
         self.applied = self.members_at = 0
         self.stores: dict[NodeId, bytes] = {}
         self.seals = (0, 0)
-        """As in `Seals`."""
+        """The cluster-state epoch and the oldest accepted data key generation; see `Seals`."""
         self.is_whole = False
-        """Whether what the part says is of this very index: its file may be ahead, or missing (see `parts`)."""
+        """Whether the state file matches the applied index; it may instead be ahead or missing."""
         self.checks = 0
-        """How many entries had all look at the part, since this copy was made."""
+        """The number of consistency check entries applied since this object was created."""
         self._sessions: dict[bytes, Session] = {}
         self._read: dict[bytes, Proposal] = {}
         self._batch = PartBatch()
 
     def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
-        """See `LedgerState.note_read`."""
+        """Cache proposals that this node decoded as leader, so that `apply` need not decode them again."""
         self._read.update(proposals)
 
     def batch(self) -> AbstractContextManager[None]:
         return self._batch
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
-        """See `LedgerState.apply`."""
+        """Apply a committed entry and return its encoded result; see `LedgerState.apply`."""
         assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
         if (proposal := self._read.pop(payload, None)) is None:
             proposal = LEDGER.decode(payload, Proposal)
-            self._read.clear()  # another leader's: what this one has appended may never be committed
+            self._read.clear()  # another leader's entry, so the cached ones may never commit
         result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
         self.advance(index)
         return result
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Starts are the ledger's to know."""
+        """Return nothing, because only the cluster state registers boots."""
         return {}
 
     def advance(self, index: int) -> None:
@@ -132,7 +134,7 @@ class GroupState:
             self.look_at_part()
 
     def look_at_part(self) -> None:
-        """It may be whole now."""
+        """Recheck whether the state file matches the applied index, and update `is_whole`."""
         self.is_whole = self.part.wanted is None and not self.part.is_ahead(self.applied)
 
     def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
@@ -157,7 +159,7 @@ class GroupState:
         if 0 < entry.sealed_under < self.seals[1]:
             return OLD_SEAL
         if entry.payload == CHECK:
-            self._batch.end()  # all look at the state behind the same entry
+            self._batch.end()  # commit first, so that all nodes digest the same state
             self.checks += 1
         else:
             self._batch.begin(self.part)
@@ -166,7 +168,7 @@ class GroupState:
     def _run_own(self, payload: bytes, context: Context) -> Result:
         try:
             change: object = GROUP.decode(payload)
-        except ProtocolError as error:  # the same on every node; it was never written by this program
+        except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about the group cannot be read", str(error))
         match change:
             case Enrol(node_id=node_id, store_id=store_id):
@@ -190,7 +192,7 @@ class GroupState:
         return 0
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """Its entries are applied over a gap."""
+        """Do nothing, because an index group's entries stay valid when earlier data was lost."""
 
     def go_without(self, term: int) -> None:
         if self.part.wanted is not None:

@@ -1,12 +1,13 @@
-"""What the leader of a group owes it: to bring it to the voters that are wished for, one step at a time.
+"""The membership reconciler, with which an index group's leader moves it to the desired voters step by step.
 
-    another memory, or removed  → out of the configuration
-    wished for                  → enrolled → learner → voter, in place of one that is not wished for
-    the leader itself is not    → it hands over, and its successor takes it out
-    the leader is stopping      → it hands over, even if it stays a voter
+    node removed, or new Raft store  → removed from the configuration
+    node is desired                  → enrolled → learner → voter, replacing one that is not desired
+    the leader is not desired        → it hands over, and its successor removes it
+    the leader is stopping           → it hands over, even if it stays a voter
 
-The group works all the while; every trusted node has a copy already, so a move sends next to nothing.
-A machine: it feeds the group, and says when to look again.
+The group stays available throughout. Every trusted node already has a copy, so a change transfers almost no data.
+
+The reconciler does no I/O: it calls the group and reports when it should run again.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
 TOKEN = 0
-"""Of what a steward appends: nobody waits for it. Those of requests begin with 1."""
+"""The proposal token of the reconciler's entries, whose results are ignored. Client tokens start at 1."""
 
 AGAIN_S_MIN, AGAIN_S_MAX = 0.02, 1.0
-"""Nothing signals that a learner has caught up, or that a voter answers again."""
+"""Polling backoff range, because no event signals that a learner has caught up or a voter is reachable again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,19 +44,19 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """To another voter."""
+    """The reconciliation step that transfers leadership to another voter."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """For learners to catch up."""
+    """The reconciliation step that waits for learners to catch up or for an earlier change to finish."""
 
 
 Step = Enrol | Seals | Change | HandOver | Wait
 
 
 def seals_of(ledger: LedgerState) -> Seals:
-    """What may be sealed under, by this copy of the ledger."""
+    """Return the oldest data key generation that the local cluster state allows for new data."""
     newest = ledger.newest_key("data")
     generation = 0 if newest is None else newest.generation + newest.retire
     return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
@@ -71,16 +72,16 @@ def next_step(
     ready: frozenset[NodeId],
     hands_over: bool = False,
 ) -> Step | None:
-    """One step towards the wish; None: it is fulfilled.
+    """Return the next membership step towards the desired voters, or None if they are in place.
 
     Args:
         me: The leader.
-        configuration: The committed one.
-        wish: Empty: nobody is eligible, and those stay who are there.
-        stores: The memory of each trusted member, as the ledger has it.
-        enrolled: The same as the group has it.
-        ready: Those who live and have caught up.
-        hands_over: Another voter should lead, even if this one is wished for.
+        configuration: The committed configuration.
+        wish: The desired voters. If empty, no node is eligible and the current voters stay.
+        stores: Each trusted member's Raft store id according to the cluster state.
+        enrolled: The store ids according to the group.
+        ready: The nodes that are alive and caught up.
+        hands_over: Another voter should lead, even if this one stays a voter.
     """
     voters, learners = configuration.voters, configuration.learners
     void = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
@@ -93,7 +94,7 @@ def next_step(
     if learners != missing:
         return Change(voters, missing)
     chosen = voters | (missing & ready)
-    unwished = sorted(chosen - wish - {me}, key=lambda node: (node in ready, node))  # the dead go first
+    unwished = sorted(chosen - wish - {me}, key=lambda node: (node in ready, node))  # dead or lagging ones first
     surplus = unwished[: max(0, len(chosen - ({me} - wish)) - len(wish))] if wish else []
     if (chosen := chosen.difference(surplus)) != voters:
         return Change(chosen, learners - chosen)
@@ -111,28 +112,26 @@ def should_hand_over(me: NodeId, voters: frozenset[NodeId], ledger: LedgerState)
 
 
 class Steward:
-    """Of one group on one node; it does nothing unless that leads.
-
-    Args:
-        slot: The group's.
-        group: It.
-    """
+    """Reconciles one index group's membership while this node leads the group."""
 
     def __init__(self, slot: int, group: SleepingGroup) -> None:
         self._slot = slot
         self._group = group
-        self._appended = (0, 0)  # term and index of its last entry
+        self._appended = (0, 0)  # term and index of the last entry that it proposed
         self._pause_s = AGAIN_S_MIN
         self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         self.again_at = ASLEEP
 
     def look(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
-        """At `again_at`, and when the ledger, or who leads or votes here, has changed. True: the group was fed."""
+        """Take the next reconciliation step, and return whether the group may have new output.
+
+        Call this at `again_at`, and whenever the cluster state or the group's leader or voters change.
+        """
         raft = self._group.status().raft if self._group.is_leader else None
         if raft is None:
             self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
         step = None if raft is None else self._step(raft, ledger)
-        if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # who returns will wake it
+        if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
             self.again_at, self._pause_s = ASLEEP, AGAIN_S_MIN
             return False
         is_taken = self._take(now, step, raft, wall_ms)
@@ -151,7 +150,7 @@ class Steward:
         if ((seals := seals_of(ledger)).epoch, seals.generation) > state.seals:
             return seals
         if seals.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
-            return None  # its copy of the ledger is behind; only a recovery can have made the ledger forget somebody
+            return None  # the local cluster state is behind; only a recovery can make it forget a member
         return next_step(
             me.node_id,
             configuration,
@@ -179,7 +178,7 @@ class Steward:
                 return False
 
     def _hand_over(self, now: float) -> bool:
-        """Ever more seldom: who is told may still be fetching its file, and nothing is taken while it is waited for."""
+        """Transfer leadership, with backoff: the target may still be fetching its file, and each try blocks writes."""
         if not isinstance(self._group.transfer(now), str):
             return False
         self._hand_over_at = now + self._hand_over_s

@@ -1,8 +1,8 @@
-"""Which nodes hold which part of the data: key → partition → nodes.
+"""Data placement: maps each key to a partition, and each partition to nodes.
 
-`table.partition_of` finds a key's partition, `table.Layout` says who holds it and who will, and `change.next_layout`
-computes the next table from the previous one and the members.
+`consensus.layout.table.partition_of` finds a key's partition, `consensus.layout.table.Layout` lists its current and
+incoming replicas, and `consensus.layout.change.next_layout` computes the next table.
 
-All values are frozen and all functions pure: the table lies in the ledger, and the elected leader alone proposes a new
-one. Nothing here copies data, or knows what a partition's data is.
+All values are frozen and all functions pure. The table is part of the cluster state, and only the leader proposes a new
+one. This package never reads or copies the data itself.
 """

@@ -1,7 +1,7 @@
-"""The next table of partitions, from the previous one and the members.
+"""Computes the next partition table from the previous one and the members.
 
-The previous table is an input because a pure function of the members cannot be both balanced and steady: measured side
-by side in `bench/ring.py`.
+The previous table is an input because a function of the members alone cannot be both balanced and stable;
+`bench/ring.py` compares the approaches.
 """
 
 from __future__ import annotations
@@ -16,22 +16,21 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
 SLACK = 50
-"""A member that is off its share by one in fifty, or by one partition, is no reason to move anything: what nodes say of
-their capacity wavers."""
+"""Nothing moves while each member is within 1/50, or one partition, of its share, because capacities fluctuate."""
 
 Row = tuple[int, ...]
-"""Who holds one partition, by their place among the members."""
+"""The holders of one partition, as indexes into the member list."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A member as the layout sees it. Who was removed, or is down too long, is not among them.
+    """A member that can hold partitions. Removed members and those down for too long are excluded.
 
     Args:
-        weight: How much it can hold, in any unit that all share (MiB, say); 0 while it drains: it gives away all that
-            others can take, and keeps the rest until it is gone.
-        zone: Where it stands. Those that name none ("") count as one zone: nobody knows that they are apart.
-        takes: Whether it may be given partitions that it does not hold. Not if it is full or has used up its budget.
+        weight: Its capacity, in any common unit such as MiB. A draining node has 0: it gives away all that others can
+            take, and keeps the rest until it is removed.
+        zone: Its failure zone. All nodes without one ("") count as one zone, because they may fail together.
+        takes: Whether it may receive new partitions; False if it is full or has used up its budget.
     """
 
     node_id: NodeId
@@ -42,12 +41,12 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class _Standing:
-    """What the previous table still says about the members of today.
+    """The previous partition table, restricted to the current members.
 
     Args:
-        rows: Who holds each partition; who will, where it moves.
-        moving: The partitions that move on, whatever the new table says.
-        known: Who has at least a part of each partition, so that little has to be copied there.
+        rows: Each partition's holders, or its destination nodes if it is moving.
+        moving: The partitions whose moves continue regardless of the new table.
+        known: The nodes that have at least some of each partition's data, and so need less copying.
     """
 
     rows: list[Row]
@@ -56,28 +55,29 @@ class _Standing:
 
 
 def next_layout(previous: Layout | None, members: Sequence[Holder], copies: int) -> Layout:
-    """The layout that these members should have; the previous one itself if nothing has to change.
+    """Return the layout for these members; the `previous` object itself if nothing has to change.
 
-    Copies of a partition lie on distinct nodes, and in distinct zones wherever there are enough zones; nodes hold as
-    much as their weights say; and of all such tables it is one that moves next to nothing more than it must.
+    A partition's copies are on distinct nodes, and in distinct zones if there are enough. Nodes hold partitions in
+    proportion to their weights, and close to the minimum number of partitions moves.
 
-    A partition that moves goes on to where it moves, and takes part in later layouts once it is there: call this
-    whenever the members changed and whenever the last move has ended. One whose heir is gone moves somewhere else.
+    A moving partition is not reassigned until it arrives, unless one of its destination nodes is gone. So call this
+    whenever the members change and whenever the last move ends.
 
     Args:
-        previous: None for a new mesh: its partitions are empty, and lie where they belong at once.
-        members: In any order. Without any who takes partitions, all stay where they are.
-        copies: How many of each partition are wanted. Where there are fewer nodes there are fewer copies.
+        previous: None for a new mesh, whose empty partitions are placed without moves.
+        members: In any order. If none accepts partitions, nothing moves.
+        copies: The replication factor. With fewer nodes there are fewer copies.
 
-    Source: the aims are Garage's (`doc/book/design/internals.md`, "Layout"), the means are in `shares` and `exchange`.
+    Source: the aims are Garage's (`doc/book/design/internals.md`, "Layout"); the algorithms are in
+    `consensus.layout.shares` and `consensus.layout.exchange`.
     """
     members = sorted(members, key=lambda member: member.node_id)
     made_for = _mark(members, copies)
     if previous is not None and previous.made_for == made_for and previous.moving():
-        return previous  # on its way to what these members should have
+        return previous  # already moving towards the layout for these members
     rows = _balanced(_standing(previous, members), members, copies)
     if previous is not None and not all(rows):
-        return previous  # nobody has room for what only those had who are gone: it is theirs still
+        return previous  # no member has room for a partition whose holders are all gone, so they keep it
     return _table(previous, members, rows, made_for)
 
 
@@ -87,8 +87,7 @@ def _mark(members: Sequence[Holder], copies: int) -> bytes:
 
 
 def zone_limit(members: Sequence[Holder], copies: int) -> int:
-    """How many copies of one partition a zone has to hold at least, and so may hold at most: 1 if there are zones
-    enough."""
+    """Return the lowest feasible limit on copies of one partition per zone; 1 if there are enough zones."""
     nodes_in: dict[str, int] = {}
     for member in members:
         if member.takes and member.weight:
@@ -122,7 +121,7 @@ def _living(now: Sequence[int | None], indexes: Row) -> Row:
 
 
 def _balanced(standing: _Standing, members: Sequence[Holder], copies: int) -> list[Row]:
-    """Who should hold each partition."""
+    """Return the nodes that should hold each partition."""
     free = ALL & ~standing.moving
     limit = zone_limit(members, copies)
     bound = _bits(standing.rows, len(members), standing.moving)
@@ -158,7 +157,7 @@ def _balanced(standing: _Standing, members: Sequence[Holder], copies: int) -> li
 def _shares(
     members: Sequence[Holder], bound: Sequence[Bits], held: Sequence[Bits], free: int, *, limit: int, copies: int
 ) -> list[int]:
-    """How many of the partitions that do not move each member should hold."""
+    """Return how many of the non-moving partitions each member should hold."""
     rooms = []
     zone_most = {member.zone: limit * free for member in members}
     for member, moving, staying in zip(members, bound, held, strict=True):
@@ -178,7 +177,7 @@ def _is_balanced(members: Sequence[Holder], bound: Sequence[Bits], held: Sequenc
 
 
 def _is_whole(rows: Sequence[Row], members: Sequence[Holder], copies: int) -> bool:
-    """Whether every partition has as many copies as there are members for them."""
+    """Return whether every partition has `copies` copies, or one per member if there are fewer members."""
     return min(map(len, rows)) >= min(copies, len(members))
 
 
@@ -191,9 +190,9 @@ def _thinned(
     limit: int,
     copies: int,
 ) -> list[Row]:
-    """The rows without what no longer may stand together: too many copies, or too many in one zone.
+    """Return the partitions' holders without copies that exceed the replication factor or the zone limit.
 
-    The one with the most too much goes.
+    The node that is furthest over its share loses its copy first.
     """
     excess = [bits.bit_count() - share for bits, share in zip(held, wanted, strict=True)]
     rows = list(standing.rows)
@@ -209,7 +208,7 @@ def _thinned(
 
 
 def _crowd(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> Row:
-    """Those of whom one has to leave this row, if any."""
+    """Return the holders of which one must drop its copy to meet the zone limit or replication factor, if any."""
     for node in row:
         zone = tuple(other for other in row if members[other].zone == members[node].zone)
         if len(zone) > limit:
@@ -218,7 +217,7 @@ def _crowd(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> R
 
 
 def _bits(rows: Sequence[Row], nodes: int, among: Bits) -> list[Bits]:
-    """What each node holds of these partitions."""
+    """Return, for each node, the bit set of the partitions in `among` that it holds."""
     held = [0] * nodes
     for partition, row in enumerate(rows):
         for node in row:
@@ -227,7 +226,7 @@ def _bits(rows: Sequence[Row], nodes: int, among: Bits) -> list[Bits]:
 
 
 def _rows(standing: _Standing, held: Sequence[Bits]) -> list[Row]:
-    """Who holds each partition; those that move stay as they are."""
+    """Convert per-node bit sets into each partition's holders, leaving moving partitions unchanged."""
     rows: list[list[int]] = [[] for _ in range(PARTITIONS)]
     for node, bits in enumerate(held):
         while bits:
@@ -241,7 +240,7 @@ def _rows(standing: _Standing, held: Sequence[Bits]) -> list[Row]:
 
 
 def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Row], made_for: bytes) -> Layout:
-    """The layout with these rows; partitions that lie elsewhere begin to move."""
+    """Build the layout that targets `rows`, starting a move for each partition whose holders differ."""
     nodes = tuple(member.node_id for member in members)
     if previous is None:
         return Layout(1, nodes, tuple(Place(row, (), 1) for row in rows), made_for)
@@ -250,7 +249,7 @@ def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Ro
     now = [index.get(node) for node in previous.nodes]
     places = []
     for place, row in zip(previous.places, rows, strict=True):
-        holders = _living(now, place.holders) or row  # if all who had it are gone, there is nothing to move
+        holders = _living(now, place.holders) or row  # if all holders are gone, there is nothing to move
         heirs = () if row == holders else row
         before = (len(place.holders), _living(now, place.heirs), len(place.heirs))
         is_same = before == (len(holders), heirs, len(heirs))

@@ -1,7 +1,7 @@
-"""What the leader owes the layout: the next table when the members, or what they offer, have become others.
+"""The leader's planner for a new partition table when members or their advertised capacities change.
 
-A machine, a part of `consensus.ledger.leader_duties`. It proposes nothing but what follows from the ledger and from how
-long things have been so: who is down keeps its partitions for ten minutes, who was removed loses them at once.
+It does no I/O and is driven by `consensus.ledger.leader_duties`. Its proposals depend only on the cluster state and
+elapsed time: a node that is down keeps its partitions for ten minutes, and a removed node loses them immediately.
 """
 
 from __future__ import annotations
@@ -17,44 +17,45 @@ from consensus.ledger.records import MemberStatus
 from mesh.names import NodeId
 
 MOVED_AFTER_S = 600.0
-"""Down for so long, and its copies are made anew elsewhere: most machines are back before."""
+"""How long a node may be down before its partitions are re-replicated elsewhere. Most machines return sooner."""
 
 DRAINED_AFTER_S = 30.0
-"""Whoever drains a node and leaves it running for so long wants to take it away. `freecloud down` drains one as well,
-for the moment until its apps have moved, and it may be back in a minute."""
+"""How long a draining node must keep running before its partitions move.
+
+`freecloud down` also drains a node, but only until its apps have moved, and that node may be back in a minute.
+"""
 
 STEADY_S = 3.0
-"""Without another change before newcomers are given anything: who starts five nodes would else have everything moved
-five times."""
+"""How long membership must be stable before new nodes get partitions, so that five joins cause one rebalance."""
 
 
 class LayoutDuty:
-    """One leadership's memory of the members, as far as files care.
+    """Plans changes to the partition table during one leadership term.
 
     Args:
-        moved_after_s: For a node that is down.
+        moved_after_s: How long a node may be down before its partitions move.
     """
 
     def __init__(self, moved_after_s: float = MOVED_AFTER_S) -> None:
         self._moved_after_s = moved_after_s
         self._drained_after_s = min(DRAINED_AFTER_S, moved_after_s)
         self._steady_s = min(STEADY_S, moved_after_s)
-        self._draining: dict[NodeId, float] = {}  # since when
+        self._draining: dict[NodeId, float] = {}  # when each node started draining
         self._members: tuple[Holder, ...] = ()
-        self._since = 0.0  # when they became these
-        self._asked: tuple[Layout | None, tuple[Holder, ...]] = (None, ())  # for which the answer below was computed
+        self._since = 0.0  # when `_members` last changed
+        self._asked: tuple[Layout | None, tuple[Holder, ...]] = (None, ())  # the cache key of `_answer`
         self._answer: Layout | None = None
 
     def plan(
         self, now: float, now_ms: int, state: LedgerState, here: Collection[NodeId], again: list[float]
     ) -> list[Entry]:
-        """What is to be proposed now.
+        """Return the layout entries to propose now.
 
         Args:
-            now: The machine's clock.
-            now_ms: The leader's wall clock, by which the ledger says since when a node is out.
-            here: The members that are alive, as gossip sees them.
-            again: Is told when to look again.
+            now: The monotonic time.
+            now_ms: The leader's wall clock, which the cluster state uses to record when a node went down.
+            here: The members that gossip considers alive.
+            again: Times at which to plan again are appended to this list.
         """
         if state.mesh is None or state.mesh.feature_level < FEATURE_LEVEL:
             return []
@@ -71,7 +72,7 @@ class LayoutDuty:
         return [] if wish is None or wish is table else [for_layout(SetLayout(wish))]
 
     def _next(self, table: Layout | None, members: tuple[Holder, ...]) -> Layout | None:
-        """It takes 30 ms to compute, and the duties look at every change in the mesh."""
+        """Return the next layout, cached because it takes 30 ms and planning runs on every change in the mesh."""
         known, known_members = self._asked
         if known is not table or known_members != members:
             self._asked = (table, members)
@@ -81,7 +82,7 @@ class LayoutDuty:
     def _holders(
         self, now: float, now_ms: int, state: LedgerState, here: Collection[NodeId], again: list[float]
     ) -> tuple[Holder, ...]:
-        """The members that the layout is for."""
+        """Return the members that are eligible to hold partitions, with their weights."""
         before, self._draining = self._draining, {}
         found = []
         for node_id, member in sorted(state.active_members().items()):
@@ -101,13 +102,13 @@ class LayoutDuty:
                 elif node_id in here:
                     again.append(since + self._drained_after_s)
                 else:
-                    del self._draining[node_id]  # it went, and will be back
+                    del self._draining[node_id]  # it has stopped, and is expected back
             found.append(Holder(node_id, weight, member.zone, offer.takes))
         return tuple(found)
 
 
 def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:
-    """The moves to nodes that have no room, and do not hold the partition already."""
+    """Return the partition moves with a destination that is full and does not already hold the partition."""
     full = {member.node_id for member in members if not member.takes}
     indexes = {index for index, node_id in enumerate(table.nodes) if node_id in full}
     if not indexes:
@@ -120,6 +121,6 @@ def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:
 
 
 def _is_urgent(table: Layout, members: Collection[Holder]) -> bool:
-    """Whether somebody who holds anything is gone, or wants to go."""
+    """Return whether any node in the table is gone or draining."""
     staying = {member.node_id for member in members if member.weight}
     return not staying.issuperset(table.nodes)

@@ -1,10 +1,9 @@
-"""Moves copies of partitions between nodes until each holds its share, and moves as few as that takes.
+"""Reassigns partition copies between nodes until each holds its share, with as few moves as possible.
 
-What a node holds is a set of partitions, kept as the bits of one integer: "what could u give to w?" is then three
-operations on 1,024 bits, whatever the number of partitions. A copy that is missing is held by a *gap*, a node that
-should hold nothing, so that to fill a new table, to repair one and to balance one are the same thing: whoever has too
-much gives to whoever has too little. Mostly one gives to the other directly. Where zones or copies of the same
-partition forbid it, a third node takes from the one and gives to the other, and so on: the shortest chain is sought.
+A node's partitions are the bits of one integer, so finding what one node could give another takes three operations on
+1,024 bits. A missing copy is held by a *gap*, a virtual node whose share is zero. Filling, repairing and balancing a
+table are then the same operation: nodes over their share give to nodes under it. Most transfers are direct. Where zone
+limits or an existing copy forbid that, the shortest chain through other nodes is used.
 
 Source: augmenting paths, Ford and Fulkerson (1956), on a graph whose vertices are the nodes; Garage finds its layout by
 a flow too (`src/rpc/layout/version.rs`), over partitions, zones and nodes.
@@ -19,22 +18,22 @@ from consensus.layout.table import PARTITIONS
 from mesh.dataclass import dataclass
 
 Bits = int
-"""A set of partitions."""
+"""A set of partitions, one bit each."""
 
 ALL: Bits = (1 << PARTITIONS) - 1
 NO_ZONE = -1
 
 CHAINS_MAX = PARTITIONS
-"""Each chain ends one want, and few are left for chains: more than this would be going in circles."""
+"""Most augmenting paths per rebalance. Each places one copy and few are needed, so more would indicate a cycle."""
 
 
 @dataclass(frozen=True, slots=True)
 class Taker:
-    """A node as this exchange sees it.
+    """A node's constraints and target share during rebalancing.
 
     Args:
-        zone: Its zone's number; `NO_ZONE` for a gap.
-        takes: Whether it may be given what it did not hold before.
+        zone: Its zone's number; `NO_ZONE` for a virtual node that holds missing copies.
+        takes: Whether it may receive partitions that it did not hold before.
         share: How many partitions it should hold.
     """
 
@@ -44,12 +43,12 @@ class Taker:
 
 
 class Exchange:
-    """Who holds what, while it is exchanged.
+    """Rebalances an assignment of partition copies to nodes.
 
     Args:
-        takers: The nodes, in an order that is the same everywhere; the gaps last.
-        held: What each of them holds.
-        was: What each of them held before anything was taken from it: to give that back costs nothing.
+        takers: The nodes in a deterministic order, followed by the virtual nodes that hold missing copies.
+        held: The partitions that each node holds.
+        was: The partitions that each node originally held; returning one of them needs no copying.
         zone_limit: How many copies of one partition a zone may hold.
     """
 
@@ -68,7 +67,7 @@ class Exchange:
                 _enter(self._crowds[taker.zone], bits)
 
     def run(self) -> None:
-        """Exchange until nobody who has too much can give to anybody who has too little."""
+        """Move copies until no node over its share can pass one to a node under its share."""
         self._directly()
         for _ in range(CHAINS_MAX):
             chain = self._chain()
@@ -77,13 +76,13 @@ class Exchange:
             for giver, taker in chain:
                 partitions = self._could_give(giver, taker)
                 if not partitions:
-                    break  # an earlier link gave away what this one needs: who lacks one now is another, look again
+                    break  # an earlier step moved the partition that this one needs; search again
                 self._give(giver, taker, partitions)
 
     def fill(self) -> None:
-        """Give every copy that is still missing to somebody, if need be beyond its share or its zone's limit.
+        """Assign every copy that is still missing, exceeding node shares or zone limits if necessary.
 
-        There are such copies only while nodes are full: who should have taken them may not.
+        Such copies remain only when the nodes that should take them are full.
         """
         for gap, taker in enumerate(self._takers):
             while taker.zone == NO_ZONE and self._give_anywhere(gap):
@@ -100,7 +99,7 @@ class Exchange:
         return False
 
     def _directly(self) -> None:
-        """One partition at a time from who has the most too much to who has the most too little."""
+        """Move one partition at a time from the node furthest over its share to the node furthest under it."""
         open_takers = {node for node, excess in enumerate(self._excess) if excess < 0}
         while open_takers:
             taker = min(open_takers, key=lambda node: (self._excess[node], node))
@@ -115,12 +114,12 @@ class Exchange:
                 open_takers.discard(taker)
 
     def _givers(self) -> list[int]:
-        """Who has too much: gaps first, for a missing copy is worse than a crowded node."""
+        """Return the nodes over their share, virtual ones first, because a missing copy is worse than an imbalance."""
         found = [node for node, excess in enumerate(self._excess) if excess > 0]
         return sorted(found, key=lambda node: (self._takers[node].zone != NO_ZONE, -self._excess[node], node))
 
     def _chain(self) -> list[tuple[int, int]]:
-        """The shortest chain of (giver, taker) from somebody with too much to somebody with too little."""
+        """Return the shortest path of (giver, taker) moves from a node over its share to a node under it."""
         givers = self._givers()
         came_from = dict.fromkeys(givers, -1)
         waiting = deque(givers)
@@ -136,7 +135,7 @@ class Exchange:
         return []
 
     def _could_give(self, giver: int, taker: int) -> Bits:
-        """The partitions that one node could hand to another: of those, if there are any, which cost the least."""
+        """Return the partitions that `giver` could move to `taker`, narrowed to those that need the least copying."""
         to = self._takers[taker]
         if to.zone == NO_ZONE:
             return 0
@@ -149,10 +148,10 @@ class Exchange:
         return found & ~self._was[giver] or found
 
     def _give(self, giver: int, taker: int, partitions: Bits) -> None:
-        """Hand over one of these partitions.
+        """Move one of `partitions` from `giver` to `taker`.
 
-        Which one is drawn by lot, by the same lot everywhere (a linear congruence): in any regular order the same few
-        nodes would hold the same partitions, and would have all the copying to do when one of them dies.
+        A deterministic linear congruential generator picks which. In any regular order the same few nodes would share
+        the same partitions, and would do all the copying when one of them fails.
         """
         self._draw = (self._draw * 1_664_525 + 1_013_904_223) % (1 << 32)
         start = self._draw * PARTITIONS >> 32
@@ -171,7 +170,7 @@ def _first(partitions: Bits) -> Bits:
 
 
 def _links(came_from: dict[int, int], last: int) -> Iterator[tuple[int, int]]:
-    """The chain that ends at a node, from its end to its beginning."""
+    """Yield the (giver, taker) steps of the path that ends at node `last`, in reverse order."""
     while came_from[last] != -1:
         yield came_from[last], last
         last = came_from[last]

@@ -1,10 +1,9 @@
-"""How many partitions each node should hold: in proportion to its weight, as far as zones and distinct copies allow.
+"""Computes how many partitions each node should hold: proportional to its weight, within zone and copy limits.
 
-Water filling: one level rises for all, a node's share is the level times its weight, and who is full stays behind. A
-zone may hold only so many copies of each partition; where that binds, its nodes share what the zone may hold by a level
-of their own.
+This is water filling: a common level rises, each node's share is that level times its weight, and a node stops at its
+maximum. In a zone that reaches its limit, the nodes divide the zone's allowance using a level of their own.
 
-Whole numbers throughout: floating-point sums differ between versions of Python.
+All arithmetic is on integers, because floating-point sums differ between Python versions.
 
 Source: weighted max-min fairness, Bertsekas and Gallager, "Data Networks" (1992), §6.5.2.
 """
@@ -17,18 +16,18 @@ from functools import partial
 from mesh.dataclass import dataclass
 
 FINE = 1 << 20
-"""Shares are computed in so many parts of a partition."""
+"""The fixed-point scale of shares: units per partition."""
 
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """What one node can hold, in partitions.
+    """A node's weight and its bounds on the number of partitions that it holds.
 
     Args:
-        weight: Its capacity, in any unit that all share; 0 for a node that should hold nothing.
-        has: What it holds now.
-        least: What it holds whatever happens: partitions that move to it already.
-        most: What it can hold at all.
+        weight: Its capacity, in any common unit; 0 for a node that should hold nothing.
+        has: The number that it holds now.
+        least: The lower bound: the partitions already moving to it.
+        most: The upper bound.
     """
 
     zone: str
@@ -39,15 +38,14 @@ class Room:
 
 
 def shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
-    """How many partitions each node should hold; each is within one of its exact share.
+    """Return how many partitions each node should hold, within one of its exact share.
 
-    Where a share is between two whole numbers, a node that holds the larger one already keeps it: no partition moves
-    for the sake of rounding.
+    Rounding favours nodes that already hold the larger number, so that no partition moves just because of rounding.
 
     Args:
-        rooms: The nodes, in an order that is the same everywhere.
+        rooms: The nodes, in a deterministic order.
         zone_most: How many copies each zone can hold.
-        total: Copies of all partitions; fewer are given out if there is no room for them.
+        total: The number of partition copies to assign; fewer are assigned if there is no room.
     """
     exact = exact_shares(rooms, zone_most, total)
     whole = [share // FINE for share in exact]
@@ -66,7 +64,7 @@ def shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> t
 
 
 def exact_shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
-    """The shares before rounding, in units of 1/`FINE` of a partition. Args as for `shares`."""
+    """Return each node's share before rounding, in units of 1/`FINE` of a partition. Args as for `shares`."""
     weights = sum(room.weight for room in rooms) or 1
     zones: dict[str, list[Room]] = {zone: [] for zone in zone_most}
     for room in rooms:
@@ -88,7 +86,7 @@ def exact_shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int
 
 
 def _lowest(held: Callable[[int], int], wanted: int, highest: int) -> int:
-    """The lowest level at which so much is held, or the highest there is."""
+    """Return the lowest level at which `held(level)` reaches `wanted`, or `highest` if there is none."""
     low, high = 0, highest
     while low < high:
         middle = (low + high) // 2

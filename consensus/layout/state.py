@@ -1,8 +1,8 @@
-"""The layout as the mesh has agreed on it: what each node offers, the table, and which moves have come how far.
+"""The replicated storage layout: advertised capacities, the partition table and the progress of moves.
 
-A part of the ledger. Each node says for itself what it offers and what has arrived there; the elected leader alone
-proposes tables (`consensus.layout.duty`). A move ends with the word of its last heir, in the same entry, so that no
-leader has to remember who has said what.
+This is a sub-state-machine of the cluster state. Each node reports its own capacity and the partitions that it has
+received; only the leader proposes tables (`consensus.layout.duty`). The entry with the last incoming replica's report
+also completes the move, so no leader has to track reports.
 """
 
 from __future__ import annotations
@@ -21,31 +21,31 @@ from mesh.versioned import Codec
 PART = "layout"
 
 FEATURE_LEVEL = 3
-"""Of a mesh whose nodes all know what this is; an older one would stop at the first entry about it."""
+"""The first feature level that supports the storage layout. An older node would stop at the first layout entry."""
 
 LAYOUT = Codec()
-"""Of entries and snapshots alike: the whole table is some 8 KiB."""
+"""The codec for layout entries and snapshots. The whole table encodes to about 8 KiB."""
 
 Moves = tuple[tuple[int, int], ...]
-"""Partitions that move, each with the `Place.since` of its move."""
+"""Partition moves, each as the partition and the layout version that identifies its move (`Place.since`)."""
 
 OFFERS_MAX = 10_000
-"""As many as there can be members."""
+"""The most nodes that can advertise capacity; equal to the member limit."""
 
 
 @LAYOUT.message("layout.offer")
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What its proposer has for files."""
+    """Advertises the proposing node's capacity for file storage."""
 
-    weight: int  # MiB, what they take there already included; at least 1
+    weight: int  # MiB, including the space that files already use; at least 1
     takes: bool  # it has room for more
 
 
 @LAYOUT.message("layout.set")
 @dataclass(frozen=True, slots=True)
 class SetLayout:
-    """The next table; refused as `conflict` unless it follows on the present one."""
+    """Installs the next partition table; refused as `conflict` unless its version is the current one plus one."""
 
     layout: Layout
 
@@ -53,7 +53,7 @@ class SetLayout:
 @LAYOUT.message("layout.arrived")
 @dataclass(frozen=True, slots=True)
 class Arrived:
-    """Its proposer has all of these partitions. Word of a move that is no more changes nothing."""
+    """Reports that the proposing node has fully received these partitions. Superseded moves are ignored."""
 
     moves: Moves
 
@@ -61,7 +61,7 @@ class Arrived:
 @LAYOUT.message("layout.abandon")
 @dataclass(frozen=True, slots=True)
 class Abandon:
-    """These moves never end: an heir has no room. The holders keep the partitions."""
+    """Cancels moves whose destination is full. The current holders keep the partitions."""
 
     moves: Moves
 
@@ -74,34 +74,34 @@ Change = Offer | SetLayout | Arrived | Abandon
 class LayoutSnapshot:
     table: Layout | None
     offers: tuple[tuple[NodeId, int, bool], ...]  # by node
-    arrived: tuple[tuple[NodeId, bytes], ...]  # by node; bit p of the whole number, big end first, is partition p
+    arrived: tuple[tuple[NodeId, bytes], ...]  # by node; a big-endian bit set in which bit p is partition p
 
 
 def for_layout(change: Change) -> ForPart:
-    """The ledger's entry that carries it."""
+    """Wrap a layout change in a ledger entry."""
     return ForPart(PART, LAYOUT.encode(change))
 
 
 class LayoutState:
-    """The agreed layout at one moment; the ledger alone changes it."""
+    """The sub-state-machine for the storage layout; only committed entries change it."""
 
     name = PART
 
     def __init__(self) -> None:
         self.table: Layout | None = None
-        """None until somebody has offered anything."""
+        """The partition table; None until a node has advertised capacity."""
         self._offers: dict[NodeId, Offer] = {}
         self._arrived: dict[NodeId, int] = {}  # partitions as the bits of a number
-        self._awaited: dict[NodeId, dict[int, int]] = {}  # as far as it was asked for since the last change
-        self._written: bytes | None = b""  # the snapshot, while it is true: one is asked for more often than this moves
+        self._awaited: dict[NodeId, dict[int, int]] = {}  # per-node cache of `awaited`, cleared on each change
+        self._written: bytes | None = b""  # cached snapshot, which is requested more often than the layout changes
 
     @property
     def offers(self) -> Mapping[NodeId, Offer]:
         return MappingProxyType(self._offers)
 
     def awaited(self, node_id: NodeId) -> Mapping[int, int]:
-        """The partitions that this node will hold and has not said to have, each with the version of its move."""
-        if node_id not in self._awaited:  # each node looks for its own whenever anything changes in the mesh
+        """Return the partitions that a node has yet to report as received, each with the version of its move."""
+        if node_id not in self._awaited:  # cached, because each node asks on every change in the mesh
             self._awaited[node_id] = self._find_awaited(node_id)
         return MappingProxyType(self._awaited[node_id])
 
@@ -116,12 +116,12 @@ class LayoutState:
             if me in place.heirs and me not in place.holders and not arrived >> partition & 1
         }
 
-    # --- as a part of the ledger ------------------------------------------------------------------------------
+    # --- the `Part` interface -----------------------------------------------------------------------------------
 
     def run(self, payload: bytes, context: Context) -> Result:
         try:
             change: object = LAYOUT.decode(payload)
-        except ProtocolError as error:  # the same on every node; it was never written by this program
+        except ProtocolError as error:  # deterministic on every node; this version never writes such an entry
             return refused("unreadable", "this entry about the layout cannot be read", str(error))
         self._written = None
         self._awaited.clear()
@@ -171,7 +171,7 @@ class LayoutState:
         if layout.version != version + 1:
             return conflict("this is not the next layout", f"the present one has version {version}")
         self._become(layout)
-        self._end(dict(layout.moving()))  # to where everything is already, if there are such
+        self._end(dict(layout.moving()))  # moves that need no copying finish immediately
         return done()
 
     def _note_arrived(self, proposer: NodeId, moves: Iterable[tuple[int, int]]) -> Result:
@@ -185,7 +185,7 @@ class LayoutState:
         return done()
 
     def _end(self, moves: Mapping[int, int]) -> None:
-        """End those of these moves whose heirs have everything."""
+        """Complete those of `moves` whose incoming replicas have all received the partition."""
         table = self.table
         assert table is not None, "it moves"
         ended = {}
@@ -197,7 +197,7 @@ class LayoutState:
         self._become(table.finished(ended))
 
     def _become(self, table: Layout) -> None:
-        """Word of arrivals counts for the move that it was about."""
+        """Install a table, and keep arrival reports only for the moves that it leaves unchanged."""
         before, self.table = self.table, table
         self._awaited.clear()
         if before is None or before is table:
@@ -211,7 +211,7 @@ class LayoutState:
 
 
 def _read(payload: bytes) -> LayoutSnapshot:
-    """What `snapshot` wrote. Raises DamagedError if it did not."""
+    """Decode a layout snapshot. Raises DamagedError if it is invalid."""
     try:
         return LAYOUT.decode(payload, LayoutSnapshot) if payload else LayoutSnapshot(None, (), ())
     except ProtocolError as error:

@@ -1,20 +1,19 @@
-"""The table of partitions: which nodes hold each, which will once it has moved, and how a move ends.
+"""The partition table: each partition's current holders and, during a move, its incoming replicas.
 
-A partition moves in one transition at a time. While it moves, what is written needs a quorum of those who hold it and
-one of those who will, so that the move may end either way: `finished` when the new holders have everything, `abandoned`
-when they never will. Either way nothing that was acknowledged is missing from the holders that remain.
+A partition has at most one move at a time. During it, a write needs a quorum of both the old and the new holders. The
+move can therefore be `finished` or `abandoned` without losing an acknowledged write.
 
-Whoever asks a node for a partition sends the `version` of the layout by which it chose that node. The node compares:
+A request for a partition carries the layout `version` that the caller used to choose the node:
 
-- the caller's version is older than the partition's (`Layout.accepts` is false): refuse, and name the version needed.
-  The caller reads the ledger up to there and asks again, once.
-- the caller's version is newer than the node's own layout: the node reads the ledger up to there before it answers.
+- If it is older than the partition's (`Layout.accepts` is false), the node refuses and names the required version. The
+  caller catches up to it and retries once.
+- If it is newer than the node's own layout, the node catches up before it answers.
 
-Partitions whose place did not change since go on serving callers with older tables: a change of the members fails
-nobody who asks for what stays where it is.
+Partitions whose placement is unchanged keep serving callers with older tables, so a membership change does not fail
+requests for data that stays in place.
 
-Source: joint quorums as in Raft's joint consensus (thesis §4.3); a table computed by one and followed by all as in
-Garage (`doc/book/design/internals.md`, "Layout").
+Source: joint quorums as in Raft's joint consensus (thesis §4.3); a centrally computed table as in Garage
+(`doc/book/design/internals.md`, "Layout").
 """
 
 from __future__ import annotations
@@ -28,23 +27,23 @@ from mesh.names import NodeId
 
 PARTITION_BITS = 10
 PARTITIONS = 1 << PARTITION_BITS
-"""So many that twenty nodes balance to a percent, and so few that the whole table is one small record."""
+"""Enough partitions to balance twenty nodes within a percent, and few enough that the table is one small record."""
 
 COPIES = 3
-"""Of each partition, in as many zones as there are."""
+"""The replication factor. A partition's copies are spread over as many zones as possible."""
 
 Indexes = tuple[int, ...]
-"""Places in `Layout.nodes`, ascending."""
+"""Indexes into `Layout.nodes`, ascending."""
 
 
 def partition_of(key: bytes) -> int:
-    """The partition in which a key lies, for ever: the first ten bits of its hash.
+    """Return a key's partition: the first ten bits of its hash. This mapping must never change.
 
-    The ring is cut into 1,024 equal arcs. Random tokens, of which the nearest would take the key, give arcs of which
-    the longest is seven times the mean; they are for rings that find the nodes too, and here the table does that.
+    The ring has 1,024 equal arcs. Random tokens would make the longest arc seven times the mean, and are only useful
+    when the ring also selects the nodes, which the table does here.
 
     Args:
-        key: Any bytes; keys that are alike fall far apart.
+        key: Any bytes; similar keys are spread evenly.
     """
     digest = hashlib.blake2b(key, digest_size=8, person=b"freecloud-ring").digest()
     return int.from_bytes(digest, "big") >> (64 - PARTITION_BITS)
@@ -52,13 +51,13 @@ def partition_of(key: bytes) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where one partition lies.
+    """The placement of one partition.
 
     Args:
-        holders: Who holds it now.
-        heirs: Who will hold it once it has moved, those who stay among them; empty unless it moves.
-        since: The layout's version with which this place began. A holder that is removed during a move makes it another
-            place: who moves the partition looks here again before it says that the move has ended.
+        holders: The nodes that hold it now.
+        heirs: The nodes that will hold it after its move, including those that stay; empty unless it is moving.
+        since: The layout version at which this placement began. Removing a holder during a move changes it, so a node
+            rechecks it before reporting the move as complete.
     """
 
     holders: Indexes
@@ -68,16 +67,16 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The whole table at one version.
+    """The partition table at one version.
 
     Args:
-        version: Raised by each change of any place.
-        nodes: Those that the places name by their index, sorted.
-        places: One for each partition.
-        made_for: Tells the members that it was computed for from others; empty once a move was abandoned.
+        version: Incremented whenever any placement changes.
+        nodes: The sorted node ids that placements refer to by index.
+        places: The placement of each partition.
+        made_for: A hash of the members that the table was computed for; empty once a move was abandoned.
 
     Raises:
-        ValueError: A place names nobody, or there are too few or too many places.
+        ValueError: A node index is out of range, or the number of placements is wrong.
     """
 
     version: int
@@ -93,42 +92,41 @@ class Layout:
             raise ValueError("a partition lies on a node that the layout does not name")
 
     def holders(self, partition: int) -> tuple[NodeId, ...]:
-        """Who holds this partition now: fewer than the copies wanted is a debt, to be paid when the mesh grows."""
+        """Return a partition's current holders. A small mesh has fewer than the replication factor until it grows."""
         return self._named(self.places[partition].holders)
 
     def heirs(self, partition: int) -> tuple[NodeId, ...]:
-        """Who will hold it once it has moved; empty unless it moves."""
+        """Return the nodes that will hold a partition after its move; empty unless it is moving."""
         return self._named(self.places[partition].heirs)
 
     def asked(self, partition: int) -> tuple[NodeId, ...]:
-        """Everyone who takes writes for it and may answer reads; first those who have all of it."""
+        """Return all nodes that take a partition's writes and may serve its reads, current holders first."""
         place = self.places[partition]
         return self._named(place.holders + tuple(index for index in place.heirs if index not in place.holders))
 
     def moving(self) -> dict[int, int]:
-        """The partitions that move, ascending, each with the version in which its move began."""
+        """Return the moving partitions in ascending order, each with the version at which its move began."""
         return {partition: place.since for partition, place in enumerate(self.places) if place.heirs}
 
     def accepts(self, partition: int, version: int) -> bool:
-        """Whether a caller with the table of this version knows who holds the partition now."""
+        """Return whether a caller with this layout version knows the partition's current placement."""
         return version >= self.places[partition].since
 
     def is_written(self, partition: int, acknowledged: Collection[NodeId]) -> bool:
-        """Whether a write that these nodes have is safe: a quorum of the holders and, while it moves, of the heirs."""
+        """Return whether these nodes form a quorum of the partition's holders and, during a move, of its new ones."""
         sides = [side for side in (self.holders(partition), self.heirs(partition)) if side]
         return bool(sides) and all(sum(node in acknowledged for node in side) > len(side) // 2 for side in sides)
 
     def finished(self, moves: Mapping[int, int]) -> Layout:
-        """The layout after heirs have all that the holders had: they are the holders now.
+        """Return the layout with these moves completed, so that the incoming replicas become the holders.
 
         Args:
-            moves: Each partition that has moved, with the `Place.since` of that move. Word of an older move comes too
-                late and changes nothing.
+            moves: Maps each partition to the `Place.since` of its move. Superseded moves are ignored.
         """
         return self._ended({partition: (since, self.places[partition].heirs) for partition, since in moves.items()})
 
     def abandoned(self, moves: Mapping[int, int]) -> Layout:
-        """The layout after moves were given up because their heirs are out of reach: the holders keep the partitions.
+        """Return the layout with these moves cancelled, so that the current holders keep the partitions.
 
         Args:
             moves: As for `finished`.

@@ -1,1 +1,1 @@
-"""The cluster state: members, apps and credentials, and how entries change them."""
+"""The ledger: the Raft group that replicates the cluster state, such as members, apps and credentials."""

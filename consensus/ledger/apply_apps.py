@@ -1,4 +1,4 @@
-"""Applying entries about apps, their releases and where their replicas belong."""
+"""Applies entries about apps, their releases and their replica assignments."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def scale_app(facts: Facts, entry: ScaleApp, context: Context) -> Result:
 
 
 def remove_app(facts: Facts, entry: RemoveApp, context: Context) -> Result:
-    """The app and its releases go; its assignments are taken away by the reconciler, each on its node."""
+    """Delete an app and its releases. The reconciler removes its replica assignments afterwards."""
     if facts.apps.pop(entry.name, None) is None:
         return missing(f"no app {entry.name}")
     for key in [key for key in facts.releases if key[0] == entry.name]:

@@ -19,8 +19,7 @@ from consensus.ledger.sessions import open_in
 from mesh.errors import Kind
 
 BOUNDED_FOR_EACH = 3
-"""The feature level from which on a proposer has a bound of its own: replicas that differ in it would differ in
-what they know."""
+"""The first feature level with a per-proposer session limit. Replicas that disagreed on it would diverge."""
 
 OLD_SEAL = Refused(
     "key.old",
@@ -72,7 +71,7 @@ def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
 
 
 def old_seal(facts: Facts, generation: int) -> Refused | None:
-    """Why nothing may be added that was sealed under this generation of the data key; None if it may, or is 0."""
+    """Return a refusal if this data key generation is outdated or retired. Generation 0 (unencrypted) always passes."""
     newest = facts.newest_key("data") if generation else None
     if not generation or (newest is not None and newest.generation == generation and not newest.retire):
         return None

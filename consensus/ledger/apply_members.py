@@ -1,7 +1,7 @@
-"""Applying entries about the mesh, its members, invites and keys.
+"""Applies entries about the mesh, its members, invites and keys.
 
-Each function takes the facts, the entry and its context, checks, changes and answers in one step: what is checked
-here cannot be raced (attack 1). Nothing is changed when the answer is a refusal.
+Each function validates an entry and changes the state in one step, so concurrent requests cannot race its checks. A
+refused entry changes nothing.
 """
 
 from __future__ import annotations
@@ -35,17 +35,21 @@ INVITE_USES_MAX = 100
 INVITE_LIFE_MS_MAX = 30 * 24 * 3600 * 1000
 
 RETIRED_IF_KNOWN = 3
-"""The feature level from which on the mesh's keys are changed only if the member that is removed knew them: with them
-all buckets get new ones, and nodes that are not trusted come and go."""
+"""The first feature level at which removing a member rotates the mesh keys only if that member held them.
+
+A rotation gives every bucket a new key, and untrusted nodes are removed often.
+"""
 
 
 GUESTS_ASIDE = 6
-"""The feature level from which on nobody waits for members that are not trusted: they read no entry, and one of them
-that claims to know nothing would keep all others from what is new."""
+"""The first feature level at which untrusted members do not hold back upgrades.
+
+They apply no entries, and one that claimed a low level could otherwise block new features for the whole mesh.
+"""
 
 
 def has_to_know(member: Member, mesh_level: int) -> bool:
-    """Whether the mesh's feature level may not be above this member's."""
+    """Return whether this member's feature level limits the mesh's."""
     return member.trusted or mesh_level < GUESTS_ASIDE
 
 
@@ -104,7 +108,7 @@ def admit(facts: Facts, entry: Admit, context: Context) -> Result:
     if reason is not None:
         return reason
     if known is not None:
-        # It forgot where it belongs, and proved its key and a good token: told again, and no use is spent.
+        # An existing member forgot its membership and proved its key and a valid token. This costs no use.
         return done(known.name)
     if member.feature_level < facts.founded.feature_level:
         levels = f"the mesh uses feature level {facts.founded.feature_level}, it knows {member.feature_level}"
@@ -131,7 +135,7 @@ def admit(facts: Facts, entry: Admit, context: Context) -> Result:
 
 
 def invite_refusal(invite: Invite, time_ms: int) -> Result | None:
-    """Why this invite admits nobody (more) at this time of the leader's, or None."""
+    """Return a refusal if the invite is voided, used up, or expired at the leader's time `time_ms`."""
     if invite.voided:
         return refused("invite.voided", "this invite was voided", hint="ask for a new token")
     if time_ms >= invite.expires_ms:
@@ -143,7 +147,7 @@ def invite_refusal(invite: Invite, time_ms: int) -> Result | None:
 
 
 def free_name(facts: Facts, wanted: str, node_id: NodeId) -> str:
-    """The wanted name, or the first of wanted-2, wanted-3, … that no other member bears; no longer than names are."""
+    """Return the first of `wanted`, `wanted`-2, `wanted`-3, … that no other member has, shortened to fit."""
     taken = {other.name for other in facts.members.values() if other.node_id != node_id}
     if wanted not in taken:
         return wanted
@@ -203,7 +207,7 @@ def change_member(facts: Facts, entry: ChangeMember, context: Context) -> Result
 
 
 def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result:
-    """Tell a fresh start from a clone, an old copy and a lost disk."""
+    """Register a node's boot: accept a restart or a declared new log, and refuse a clone or a stale copy."""
     member = facts.members.get(entry.node_id)
     if member is None or member.status is MemberStatus.REMOVED:
         return refused("fenced.removed", "this node is not a member of the mesh (any more)")
@@ -227,9 +231,9 @@ def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result
 
 
 def _not_continued(member: Member, entry: RegisterBoot) -> Result | None:
-    """Why this start has not the memory of the one that the ledger names, or None: it goes on from there.
+    """Return a refusal unless this boot continues from the node's last registered boot.
 
-    A counter that is higher proves nothing: whoever starts an old copy often enough gets there.
+    A higher counter proves nothing, because an old copy reaches it if it is started often enough.
     """
     known, new = member.boot, entry.boot
     starts = f"start {new.counter}, known is {known.counter}"
@@ -301,7 +305,7 @@ def raise_feature_level(facts: Facts, entry: RaiseFeatureLevel, context: Context
         and member.feature_level < entry.level
     ]
     if behind:
-        # The least: a replica that was restored from a snapshot holds its members in another order.
+        # `min` keeps this deterministic: a replica restored from a snapshot has its members in another order.
         return refused("feature.behind", f"not every member knows level {entry.level}", min(behind))
     level = max(entry.level, facts.founded.feature_level)
     facts.mesh = replace(facts.founded, feature_level=level)

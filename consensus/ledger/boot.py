@@ -1,8 +1,8 @@
-"""Which start of a node this is, and whose memory a replica's messages come from.
+"""Identifies each boot of a node, to detect Raft state that was lost, cloned or rolled back.
 
-A node's memory may be lost, copied or rolled back behind its owner's back. These facts tell the cases apart:
-`store_id`, born with the log; the counter of starts, durable before anything is sent; a random nonce of this start; the
-thread of starts, whose end both the home and the ledger know; and the place of the home, which no copy shares.
+The evidence is: the `store_id`, created with the log; a boot counter, synced before anything is sent; a random nonce
+per boot; the chain of boots, whose end is both on disk and in the cluster state; and a fingerprint of the state
+directory, which differs in any copy.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from mesh.names import NodeId
 BOOT_FILE = "boot"
 NONCE_BYTES = 8
 FOLLOWS_MAX = 16
-"""Starts in a row of which the home does not know whether they were registered; one that forgot more begins anew."""
+"""The most boots remembered while it is unknown which was registered. If that one is forgotten, the node resyncs."""
 
 _MAGIC_STEM = b"fc-boot"
-_MAGIC_1 = b"fc-boot1"  # the counter alone
+_MAGIC_1 = b"fc-boot1"  # the old format, with only the counter
 _MAGIC = b"fc-boot2"
 _STORED_1 = struct.Struct("<8sQ")
 _STORED = struct.Struct("<8sQQB")
@@ -36,47 +36,47 @@ _CRC = struct.Struct("<I")
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """One start of a node, and what its home remembers of those before it."""
+    """One boot of a node, and the earlier boots that its state directory remembers."""
 
     boot: BootMark
-    follows: tuple[BootMark, ...]  # the ledger names one of these, if it names a start of this very memory
-    copied: bool  # the home does not lie where it was written: what its original promised since is not in it
+    follows: tuple[BootMark, ...]  # includes the last registered boot, unless this state is stale
+    copied: bool  # the state directory is a copy, so it lacks the original's later votes and entries
 
 
 def next_start(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes], *, place: int = 0) -> Start:
-    """Count this start, durably, and name it.
+    """Durably increment the boot counter and return the identity of this boot.
 
     Args:
-        disk: The folder that holds the counter: the home itself, not the log's folder.
-        store_id: The log's.
-        random_bytes: Where the nonce comes from.
-        place: A number that a copy of the home has another of.
+        disk: The state directory, not the log's directory.
+        store_id: The id of the Raft log store.
+        random_bytes: The source of the nonce.
+        place: A fingerprint of the state directory that differs in any copy.
 
     Raises:
-        DamagedError: The counter is unreadable. It is not begun anew: a lower one would look like an old copy.
-        UpgradeNeeded: A newer program wrote it.
+        DamagedError: The counter is unreadable. It is not reset, because a lower one would look like an old copy.
+        UpgradeNeeded: A newer version wrote the file.
     """
     counter, written_at, follows = _load(disk) if BOOT_FILE in disk.list() else (0, place, ())
-    written_at = written_at or place  # an older version did not note it
+    written_at = written_at or place  # older versions did not record it
     boot = BootMark(store_id, counter + 1, random_bytes(NONCE_BYTES))
-    # The first is the one that was surely registered; of the others it is not known.
+    # Always keep the first, which is known to be registered; the others may or may not be.
     kept = (*follows[:1], *follows[1:][-(FOLLOWS_MAX - 2) :], boot)
     _save(disk, boot.counter, written_at, kept)
     return Start(boot, follows, copied=written_at != place)
 
 
 def boot_counter(disk: Disk) -> int:
-    """Return the counter of the last start, or 0 if there was none. Raises as `next_start` does."""
+    """Return the counter of the last boot, or 0 if there was none. Raises as `next_start` does."""
     return _load(disk)[0] if BOOT_FILE in disk.list() else 0
 
 
 def next_boot(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]) -> BootMark:
-    """`next_start` for who looks at nothing but its name."""
+    """Count a new boot as `next_start` does, and return only its `BootMark`."""
     return next_start(disk, store_id, random_bytes).boot
 
 
 def note_registered(disk: Disk, boot: BootMark, *, place: int = 0) -> None:
-    """The ledger names this start: the next one follows on it alone, and the home belongs where it lies."""
+    """Persist that this boot was registered: reset the boot chain to it and accept the directory's fingerprint."""
     _save(disk, boot.counter, place, (boot,))
 
 
@@ -110,16 +110,16 @@ def _save(disk: Disk, counter: int, place: int, follows: tuple[BootMark, ...]) -
 
 
 def mark_of(node_id: NodeId, boot: BootMark, follows: tuple[BootMark, ...] = ()) -> ReplicaMark:
-    """How this start signs its Raft messages; `follows`: as in `Start`, for whoever judges whether it remembers."""
+    """Return the sender identity for this boot's Raft messages, with the boot chain that peers check for rollback."""
     thread = tuple((mark.counter, mark.nonce) for mark in follows if mark.store_id == boot.store_id)
     return ReplicaMark(node_id, boot.store_id, boot.counter, boot.nonce, thread)
 
 
 def peer_facts(machine: StateMachine) -> PeerFacts:
-    """What the ledger says of each node's memory, for the group's Raft replica."""
+    """Return a lookup of each node's registered Raft state and boot in the cluster state."""
     assert isinstance(machine, LedgerState), "only the ledger knows members"
 
-    made: dict[NodeId, tuple[Member, PeerFact]] = {}  # asked after each entry, and seldom another
+    made: dict[NodeId, tuple[Member, PeerFact]] = {}  # cached: looked up after each entry, and rarely changes
 
     def fact_of(node_id: NodeId) -> PeerFact | None:
         member = machine.members.get(node_id)
@@ -135,10 +135,10 @@ def peer_facts(machine: StateMachine) -> PeerFacts:
 
 
 class Doubt:
-    """This node's own doubt about its memory: a copied home has not what its original promised since.
+    """Keeps this node out of Raft while its state directory is suspected to be a copy.
 
-    As long as there is any, it takes no part in the group: it copies, and promises nothing. Either the mesh has it
-    begin anew, or its owner opens an epoch from it.
+    A copy lacks its original's later votes and entries, so it only pulls the log. This ends when the mesh makes it
+    resync, or when the operator recovers the mesh from it.
     """
 
     def __init__(self, me: NodeId, *, doubted: bool) -> None:
@@ -146,19 +146,19 @@ class Doubt:
         self.doubted = doubted
 
     def peer_facts(self, machine: StateMachine) -> PeerFacts:
-        """`peer_facts`, and the doubt about this node."""
+        """Return the usual `peer_facts` lookup, but with this node unable to vote while it is a suspected copy."""
         known = peer_facts(machine)
 
         def fact_of(node_id: NodeId) -> PeerFact | None:
             if node_id != self._me or not self.doubted:
                 return known(node_id)
-            return PeerFact(ReplicaMark(node_id, b"", 0, b""), may_vote=False)  # another memory than this one
+            return PeerFact(ReplicaMark(node_id, b"", 0, b""), may_vote=False)  # matches no real store id
 
         return fact_of
 
 
 def fenced_error(event: Fenced) -> FencedError:
-    """How a fence is told: `fenced.clone` ends the node, after `fenced.diverged` it begins anew with an empty log."""
+    """Convert a fencing event to an error: `fenced.clone` stops the node, and `fenced.diverged` makes it resync."""
     if event.is_replaced:
         return FencedError(
             "another copy of this node has taken its place",

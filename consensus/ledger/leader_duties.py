@@ -1,11 +1,10 @@
-"""What the leader owes the mesh: voters, first sights, down-too-long, reaping, keys, layout.
+"""The leader's housekeeping: choosing voters, recording node liveness, reaping members, key rotation and layout.
 
-`Duties` is a machine: fed with what is agreed and what is observed, it says which entries to propose and which
-configuration to change to. It lives as long as one leadership; what it remembers (how often a node flapped) may be lost
-with it, for it only makes the leader more patient.
+`Duties` does no I/O. From the cluster state and gossip's view, it computes the entries and the membership change to
+propose. It lasts for one leadership term; losing its flap history is harmless, because that only lengthens delays.
 
-Only here does an observation become an entry. Gossip says *down*; the leader says *out*, after three seconds, doubled
-with each time that the node went down within five minutes, so that a flapping node moves nothing.
+This is the only place where a gossip observation becomes an entry. Gossip reports a node as *down*, and the leader
+marks it *out* after three seconds. The delay doubles with each failure in five minutes, so flapping moves nothing.
 """
 
 from __future__ import annotations
@@ -46,14 +45,14 @@ REAP_HOSTED_AFTER_S = 3600.0
 
 KEY_KEPT_MS = 24 * 3600 * 1000
 LEARNER_LOOK_S = 0.25
-"""Nothing signals that a learner has caught up: its acknowledgements are Raft's own affair."""
+"""Polling interval while a learner catches up, because Raft emits no event when it has."""
 
 LOOK_EVERY_S = 30.0
-"""Nothing signals that a key or a never-seen member has become old enough; both are measured in minutes or hours."""
+"""Polling interval for expiring old keys and never-seen members, whose limits are minutes or hours."""
 
 
 class Sight(Enum):
-    """How gossip sees a member, as far as duties care."""
+    """A member's gossip status, as the leader's housekeeping needs it."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -65,15 +64,15 @@ class Sight(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """One member as the leader's gossip sees it."""
+    """A member's gossip status on the leader, and when that status began."""
 
     sight: Sight
-    since: float  # on the machine's clock
+    since: float  # monotonic time
 
 
 @dataclass(frozen=True, slots=True)
 class GroupFacts:
-    """The ledger's Raft group, as its leader knows it."""
+    """The membership of the cluster-state Raft group, as its leader sees it."""
 
     voters: frozenset[NodeId]
     learners: frozenset[NodeId]
@@ -83,7 +82,7 @@ class GroupFacts:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to do now, and when to look again at the latest."""
+    """The entries and the voter change to propose now, and the latest time to plan again."""
 
     entries: tuple[Entry, ...]
     step: VoterStep | None
@@ -91,7 +90,7 @@ class Plan:
 
 
 class KeyMaker:
-    """What rotation needs of the node that leads: fresh keys, and secrets sealed anew. Injected, for it is chance."""
+    """Callbacks that generate keys and re-encrypt secrets during rotation; injected because they use randomness."""
 
     def __init__(
         self,
@@ -103,12 +102,12 @@ class KeyMaker:
 
 
 class Duties:
-    """One leadership's memory and judgement.
+    """Plans the leader's housekeeping for one leadership term.
 
     Args:
-        me: The node that leads.
-        keys: What a rotation needs.
-        moved_after_s: Down for so long, and a node's copies are made anew elsewhere.
+        me: The leader.
+        keys: Callbacks for key rotation.
+        moved_after_s: How long a node may be down before its data is re-replicated elsewhere.
         began: When this leadership began, on the clock of `Seen.since`.
     """
 
@@ -125,14 +124,14 @@ class Duties:
     def plan(
         self, now: float, now_ms: int, state: LedgerState, sights: Mapping[NodeId, Seen], group: GroupFacts
     ) -> Plan:
-        """Everything that is due now.
+        """Return the housekeeping entries and the voter change that are due now.
 
         Args:
-            now: The machine's clock, which `Seen.since` is on.
-            now_ms: The leader's wall clock, for what is measured in minutes.
-            state: The ledger as applied here.
-            sights: What gossip sees, by member; this node itself counts as alive.
-            group: The Raft group.
+            now: The monotonic time, as in `Seen.since`.
+            now_ms: The leader's wall clock, for durations of minutes or more.
+            state: The locally applied cluster state.
+            sights: Each member's gossip status; this node always counts as alive.
+            group: The Raft group's membership.
         """
         members = state.active_members()
         seen = {node: self._seen(node, sights) for node in members}
@@ -158,7 +157,7 @@ class Duties:
         return Seen(Sight.ALIVE, -inf) if node == self._me else sights.get(node, Seen(Sight.UNKNOWN, inf))
 
     def _remember(self, now: float, seen: Mapping[NodeId, Seen]) -> None:
-        """Note each time that a node went down; forgotten after five minutes."""
+        """Record when each node went down, keeping five minutes of history to detect flapping."""
         for node, one in seen.items():
             times = [time for time in self._downs.get(node, []) if now - time < FLAP_MEMORY_S]
             if one.sight is Sight.DOWN and one.since not in times:
@@ -200,13 +199,16 @@ class Duties:
                 else:
                     again.append(due)
             elif one.sight is Sight.LEFT:
-                # Away is not out: who announced it comes back, and gossip calls it down once it is overdue.
+                # An AWAY node is not marked out: it announced its return, and gossip reports it down if it is late.
                 yield MarkOut(node, "it left the mesh")
 
     def _reap(
         self, now: float, state: LedgerState, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen]
     ) -> Iterable[Entry]:
-        """Ten minutes on this clock, in this leadership: a stepped wall clock must not remove a fresh joiner."""
+        """Yield removals of members that were never seen alive within ten minutes, or an hour if hosted.
+
+        This uses monotonic time within this leadership, so that a wall-clock jump cannot remove a new member.
+        """
         unseen = {
             node
             for node, member in members.items()
@@ -218,7 +220,7 @@ class Duties:
                 yield RemoveMember(node, "never seen alive since it joined")
 
     def _key_entries(self, now_ms: int, state: LedgerState, members: Mapping[NodeId, Member]) -> Iterable[Entry]:
-        """A new generation when one is due; secrets under the newest; old generations dropped after a day."""
+        """Yield entries that rotate keys when due, re-encrypt secrets, and drop old generations after a day."""
         trusted = {node for node, member in members.items() if member.trusted}
         for purpose in sorted({key.purpose for key in state.keys.values()}):
             newest = state.newest_key(purpose)
@@ -242,9 +244,9 @@ class Duties:
     def _relearned(
         self, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen], group: GroupFacts
     ) -> Iterable[Entry]:
-        """Once it is out of the configuration, what a lost log had promised binds nobody: it may start anew.
+        """Yield entries that make a node that lost its log eligible to vote again.
 
-        Nor are promises owed by a node that leads as the only voter: it has opened an epoch.
+        Its forgotten votes no longer matter once it has left the configuration, or has opened an epoch as sole voter.
         """
         for node, member in sorted(members.items()):
             outside = node not in group.voters and node not in group.learners

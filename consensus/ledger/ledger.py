@@ -1,11 +1,11 @@
-"""The ledger as a node uses it: propose, read, watch.
+"""A node's interface to the cluster state: propose, read and watch.
 
-`state` is this node's copy: reading it is free, `age` says how old it may be, `read_barrier` makes it as new as any
-write that was finished before. `propose` reaches the leader from anywhere and is applied exactly once, or says what is
-known instead. Nobody here is told *what* changed: whoever watches looks at the state anew.
+`state` is the local copy. Reading it needs no I/O, `age` bounds its staleness, and `read_barrier` waits until it has
+all completed writes. `propose` works on any node, and applies an entry exactly once or reports what is known of the
+outcome. Watchers learn only that something changed, and reread the state.
 
-The shell around three machines: the group (`consensus.replica.group.Group`), the state (`ledger_state.LedgerState`) and
-the requests of this node (`consensus.proposals.proposer.Proposer`).
+`Ledger` does the I/O for `consensus.replica.group.Group`, `consensus.ledger.ledger_state.LedgerState` and
+`consensus.proposals.proposer.Proposer`.
 """
 
 from __future__ import annotations
@@ -44,30 +44,30 @@ RETRY_S = 0.1
 MAJORITY_LOST = "the majority of the voters was lost"
 
 OWN_WRITE_S = 1.0
-"""How long a change that the leader has acknowledged is waited for here; several heartbeats."""
+"""How long a proposer waits for its committed entry to be applied locally; several heartbeats."""
 
 
 class Ledger:
-    """This node's part in the ledger.
+    """This node's copy of the cluster state, and the Raft group that replicates it.
 
     Args:
         node_id: This node.
-        mesh_id: Whose ledger; once there is one in the state, that counts.
-        start: This one.
-        log: Opened; the ledger's own from now on.
-        snapshots: Its own.
-        founder: This node makes the mesh: an empty log is begun with itself as the only voter.
-        peers: How others are reached.
-        server: Where the ledger's methods are registered.
+        mesh_id: The mesh id to use until the state contains one.
+        start: This boot.
+        log: The opened log store; the ledger takes ownership of it.
+        snapshots: The snapshot store.
+        founder: Whether this node creates the mesh, bootstrapping an empty log with itself as the only voter.
+        peers: Sends messages to other nodes.
+        server: Where the RPC methods are registered.
         rng: For timeouts and jitter.
-        wall_ms: The wall clock, shown to people and compared with expiries when this node leads.
-        contacts: Members known from elsewhere, for as long as the state is empty.
-        config: Of the group.
-        doubt: Whether this node's memory is to be trusted.
-        state: The copy that entries are applied to, a new one; reading it is free.
+        wall_ms: The wall clock, used for displayed times and expiries while this node leads.
+        contacts: Members to contact while the state is empty.
+        config: The group's settings.
+        doubt: Whether this node's state directory is a suspected copy.
+        state: A new state machine to apply entries to.
 
     Raises:
-        DamagedError: The log or the snapshots are damaged, or do not fit together.
+        DamagedError: The log or the snapshots are damaged, or do not match.
     """
 
     def __init__(
@@ -111,11 +111,11 @@ class Ledger:
         self._make_requests(server, rng, wall_ms, config.pending_max)
         told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
         self.host.add(Seat(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
-        self._moved: trio.Event | None = None  # while somebody waits for a change
+        self._moved: trio.Event | None = None  # exists while a task waits for a change
         self._watchers = Watchers()
         self._pace = Pace()
-        self._untold = trio.Event()  # something was applied, and it was too early to tell
-        self._seen: tuple[object, ...] = (None, False, self._group.configuration, self.state.members_at)  # told at once
+        self._untold = trio.Event()  # set while a notification is delayed by the rate limit
+        self._seen: tuple[object, ...] = (None, False, self._group.configuration, self.state.members_at)  # not paced
         self._seen_applied = self.state.applied
         self._told_news = self.state.news
 
@@ -137,12 +137,12 @@ class Ledger:
         self._recovery = Recovery(me, group, peers, server, doubt=self._doubt, sources=self._others, wake=wake)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part until cancelled.
+        """Run the Raft host and the ledger's background tasks until cancelled.
 
         Raises:
             DiskError: A durable write failed.
-            FencedError: See `boot.fenced_error`.
-            UpgradeNeeded: The ledger holds an entry that this program does not know.
+            FencedError: See `consensus.ledger.boot.fenced_error`.
+            UpgradeNeeded: The log holds an entry that this version does not know.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._copies.run)
@@ -155,12 +155,12 @@ class Ledger:
 
     @property
     def leader(self) -> NodeId | None:
-        """Whom this node takes for the leader."""
+        """The current leader, as far as this node knows."""
         return self._group.leader
 
     @property
     def is_leader(self) -> bool:
-        """This node leads, and its own no-op is committed."""
+        """Whether this node leads and has committed its term's no-op entry."""
         return self._group.is_leader
 
     @property
@@ -172,11 +172,11 @@ class Ledger:
         return self._group.configuration
 
     def age(self) -> float:
-        """Seconds since this copy was known to be a live leader's; inf: never since the start."""
+        """Return the seconds since this node was last known to be in sync with a leader; inf if never since boot."""
         return self._group.age(trio.current_time())
 
     def quorum(self) -> Quorum:
-        """Who decides, and which of them this node reaches."""
+        """Return the voters, and which of them this node can reach."""
         voters = self._group.configuration.all_voters()
         reached = tuple(each for each in voters if each == self._me or self._peers.silent_s(each) < ANSWERING_S)
         return Quorum(voters, reached, self._group.leader is not None, self._group.is_hearsay)
@@ -188,7 +188,7 @@ class Ledger:
         return self._group.status()
 
     def raft_status(self) -> RaftStatus:
-        """The Raft replica's; raises MissingError on an observer, which has none."""
+        """Return the Raft replica's status. Raises MissingError on an observer, which has none."""
         raft = self._group.status().raft
         if raft is None:
             raise MissingError("this node is not a Raft voter")
@@ -198,14 +198,14 @@ class Ledger:
         return self.host.statistics()
 
     def is_newest(self) -> bool:
-        """Whether `state` has all that `read_barrier` would wait for, as only a leader with a lease can know."""
+        """Return whether `state` is current without a read barrier, which only a leader with a lease can know."""
         return self.read_indexes.is_newest(self.state)
 
     async def read_barrier(self, *, deadline: float) -> int:
-        """Wait until `state` is at least as new as any write that was finished before this call; returns its index.
+        """Wait until `state` includes every write that completed before this call, and return its index.
 
         Raises:
-            NoQuorumError: Nobody could prove in time to lead.
+            NoQuorumError: No leader confirmed its leadership in time.
         """
         with trio.move_on_at(deadline):
             while True:
@@ -219,51 +219,51 @@ class Ledger:
         raise unanswered_read(self.quorum(), self.state.members, is_full=self._group.is_full)
 
     async def wait_index(self, index: int, *, deadline: float) -> None:
-        """Wait until this copy has applied the entry.
+        """Wait until this node has applied the entry at `index`.
 
         Raises:
-            DeadlineError: Not in time.
+            DeadlineError: The deadline passed first.
         """
         while self.state.applied < index:
             await self._wait_moved(deadline, f"timed out waiting for log entry {index} to reach this node")
 
     @asynccontextmanager
     async def watch(self) -> AsyncIterator[trio.MemoryReceiveChannel[LedgerChanged]]:
-        """A channel with an item whenever something was applied or the leader changed; many changes may be one item."""
+        """Yield a channel that signals changes of the state or the leader. Several changes may be coalesced."""
         with self._watchers.watch() as changes:
             yield changes
 
     # --- writing ----------------------------------------------------------------------------------------------
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:
-        """Have this applied, exactly once; `state` shows it, unless this copy is out of touch for more than a moment.
+        """Commit an entry exactly once, then wait briefly for the local `state` to show it.
 
         Raises:
             NoQuorumError: No leader could be reached in time; nothing happened.
-            UnavailableError: The leader would not take it in time (its disk is full); nothing happened.
-            OutcomeUnknown: It was sent, and nobody could tell in time what became of it.
-            ExhaustedError: Too much is waiting on this node, or the entry is too large.
-            FreecloudError: It was applied, and refused by what the mesh has agreed on.
+            UnavailableError: The leader did not accept it in time, as when its disk is full; nothing happened.
+            OutcomeUnknown: The entry was sent, but its outcome was not known by the deadline.
+            ExhaustedError: Too many requests are waiting on this node, or the entry is too large.
+            FreecloudError: The entry was committed, but the state machine refused it.
         """
         done = committed(await self.proposals.propose(entry, deadline=deadline), self._quorum_text)
-        if self.state.applied < done.index:  # whoever changes something through this node finds it changed here
+        if self.state.applied < done.index:  # so that clients of this node read their own writes
             with trio.move_on_after(OWN_WRITE_S), suppress(DeadlineError):
                 await self.wait_index(done.index, deadline=deadline)
         return done
 
     async def create_mesh(self, entry: CreateMesh, *, deadline: float) -> Committed:
-        """The founder's first entry."""
+        """Propose the entry that creates the mesh; the founder does this first."""
         return await self.propose(entry, deadline=deadline)
 
     async def change_membership(
         self, voters: frozenset[NodeId], learners: frozenset[NodeId], *, deadline: float
     ) -> Configuration:
-        """Make these the voters and learners, and wait until that is agreed. Only the leader can.
+        """Change the voters and learners, and wait until the change is committed. Only the leader can do this.
 
         Raises:
-            ConflictError: Not now: another change is under way, or this node does not lead (any more).
-            RefusedError: It would leave no live quorum, or names a voter that has not caught up.
-            DeadlineError: It was appended, and not agreed in time.
+            ConflictError: Another change is in progress, or this node is not the leader.
+            RefusedError: The change would leave no live quorum, or adds a voter that has not caught up.
+            DeadlineError: The change was appended, but not committed in time.
         """
         taken = self._group.change_membership(trio.current_time(), voters, learners)
         self.host.wake()
@@ -279,12 +279,12 @@ class Ledger:
         return self._group.configuration
 
     async def transfer_leadership(self, *, deadline: float) -> NodeId:
-        """Hand leadership to another voter; returns who leads then.
+        """Transfer leadership to another voter, and return the new leader.
 
         Raises:
-            ConflictError: This node does not lead.
-            RefusedError: No other voter could.
-            DeadlineError: Nobody took over in time; this node may lead on.
+            ConflictError: This node is not the leader.
+            RefusedError: No other voter can take over.
+            DeadlineError: No voter took over in time; this node may still lead.
         """
         taken = self._group.transfer(trio.current_time())
         self.host.wake()
@@ -297,7 +297,7 @@ class Ledger:
                 raise DeadlineError("timed out transferring leadership")
             raft = self._group.status().raft
             if raft is not None and raft.transferring_to is None:
-                self._group.transfer(trio.current_time())  # the word for it was lost, or the other one not elected
+                self._group.transfer(trio.current_time())  # the request was lost, or the target lost the election
                 self.host.wake()
             await self._pause(deadline)
         leader = self._group.leader
@@ -305,49 +305,49 @@ class Ledger:
         return leader
 
     async def survivors(self, *, deadline: float) -> tuple[Survivor, ...]:
-        """How far the logs of those reach that can be reached, the best first; for `recover`."""
+        """Return the log positions of the reachable trusted nodes, best first, in preparation for `recover`."""
         return await self._recovery.survivors(deadline=deadline)
 
     async def recover(self, number: int, *, deadline: float) -> NodeId:
-        """Go on without the lost majority: the best survivor opens the next epoch. An operator's decision alone.
+        """Recover from quorum loss: the best survivor opens the next epoch. Only an operator may trigger this.
 
         Args:
-            number: Of the epoch that follows on the survivors'; the new one's is higher if that was announced before.
-            deadline: For all of it.
+            number: The epoch number after the survivors'. A higher one is used if it was already reserved.
+            deadline: For the whole operation.
 
         Returns:
-            The survivor that leads now; the voters are filled up from the living by its duties.
+            The new leader, which then adds live nodes as voters.
 
         Raises:
-            RefusedError: Somebody hears a leader.
-            ConflictError: Another epoch is the next one.
+            RefusedError: A survivor still hears a leader.
+            ConflictError: `number` is not the next epoch.
         """
         best, epoch = await self._recovery.open_epoch(number, deadline=deadline)
         while (mesh := self.state.mesh) is None or mesh.epoch < epoch:
             self.catch_up()
             try:
                 opened = await self.propose(OpenEpoch(epoch, MAJORITY_LOST), deadline=deadline)
-            except ConflictError:  # the new leader has said it already
+            except ConflictError:  # the new leader has already recorded the epoch
                 await self.read_barrier(deadline=deadline)
             else:
                 await self.wait_index(opened.index, deadline=deadline)
         return best
 
     def catch_up(self) -> None:
-        """There is a sign that this copy is behind (a stranger came): ask somebody now.
+        """Pull from a peer now, because this node may be behind, for example when an unknown node connects.
 
-        A replica that hears its leader is not, and once it has begun to ask it goes on until there is another leader:
-        any passer-by could keep all voters busy for good.
+        A replica that hears its leader ignores this. It would keep polling until the leader changed, so any outsider
+        could keep all voters busy indefinitely.
         """
         if self._group.mode is Mode.OBSERVER or self._group.is_hearsay or self._group.leader is None:
             self._group.catch_up(trio.current_time())
             self.host.wake()
 
     async def keep_up_with(self, epoch: int, index: int, *, deadline: float) -> None:
-        """Wait until this copy is as new as that of somebody who has applied this entry of this epoch.
+        """Wait until this node has caught up to entry `index` of `epoch`.
 
         Raises:
-            DeadlineError: Not in time.
+            DeadlineError: The deadline passed first.
         """
 
         def is_behind() -> bool:
@@ -359,23 +359,23 @@ class Ledger:
         while is_behind():
             await self._wait_moved(deadline, f"this node has not caught up with entry {index} in time")
 
-    # --- what the group says ----------------------------------------------------------------------------------
+    # --- the group's output -------------------------------------------------------------------------------------
 
     def _epoch(self) -> int:
         return self._group.epoch
 
     def lacking(self) -> str:
-        """Why this copy stands still for want of a part's file; "" if it does not."""
+        """Return why this node is still waiting for a state file; "" if none is missing."""
         return "" if self.state.is_complete else self._copies.why or "the download is in progress"
 
     def end_with(self, error: FreecloudError) -> None:
-        """Something is wrong with what this node has of the ledger: `run` raises this."""
+        """Make `run` raise `error`, because the local state is unusable."""
         self.host.end_with(error)
 
     def _resume(self) -> None:
-        """The files of all parts are there."""
+        """Resume the group after all missing state files have been fetched."""
         self.state.note_fetched()
-        self._seen_applied = -1  # whoever waits for that looks again
+        self._seen_applied = -1  # makes waiting tasks check again
         self._group.resume(trio.current_time())
         self.host.wake()
 
@@ -399,7 +399,7 @@ class Ledger:
             self._moved.set()
             self._moved = None
         if seen == self._seen and self.state.news == self._told_news:
-            return  # it is about files, say: nobody acts on that, and a dozen tasks would look at all else anew
+            return  # only a state file changed, which no watcher acts on; do not wake a dozen tasks
         if seen != self._seen or self._pace.next_at() <= trio.current_time():
             self._seen = seen
             self._tell()
@@ -407,11 +407,11 @@ class Ledger:
             self._untold.set()
 
     async def _tell_later(self) -> None:
-        """What was applied too soon after the last news."""
+        """Send the watcher notifications that the rate limit delayed."""
         while True:
             await self._untold.wait()
             await trio.sleep_until(self._pace.next_at())
-            if self._untold.is_set():  # else somebody has told it meanwhile
+            if self._untold.is_set():  # else it was sent in the meantime
                 self._tell()
 
     def _tell(self) -> None:
@@ -426,17 +426,20 @@ class Ledger:
         self.host.refresh_sources()
 
     def _sources_of_copies(self) -> Sequence[NodeId]:
-        """Whom the log could be copied from. Two that are linked with each other alone would never hear of anything."""
+        """Return the peers to pull the log from: the linked ones, or all if those are stale or unreachable.
+
+        Without the fallback, two nodes linked only to each other would never catch up.
+        """
         return self._others() if self._group.asks_in_vain else self._sources()
 
     def _sources(self) -> Sequence[NodeId]:
-        """Whom to ask for help: the linked ones of the other trusted members, or else all."""
+        """Return the linked trusted peers, or all trusted peers if none is linked."""
         others = self._others()
         linked = self._peers.linked()
         return [node_id for node_id in others if node_id in linked] or others
 
     def _others(self) -> list[NodeId]:
-        """The trusted members other than this one."""
+        """Return the other trusted members, or the initial contacts while the state is empty."""
         trusted = {node for node, member in self.state.active_members().items() if member.trusted} or {*self._contacts}
         return sorted(trusted - {self._me})
 
@@ -449,6 +452,6 @@ class Ledger:
         raise DeadlineError(what)
 
     async def _pause(self, deadline: float) -> None:
-        """Until something changes; a refusal without a change is asked again after a moment."""
+        """Wait before a retry, until the state changes or `RETRY_S` has passed."""
         with suppress(DeadlineError):
             await self._wait_moved(min(deadline, trio.current_time() + RETRY_S), "timed out waiting for a change")

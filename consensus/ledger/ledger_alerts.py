@@ -18,14 +18,14 @@ from mesh.versioned import Codec, Limits
 PART = "alerts"
 
 ALERTS_LEVEL = 18
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports alerts."""
 
 OPEN_MAX, RESOLVED_KEPT, DESTINATIONS_MAX = 200, 100, 32
 
 ALERTS = Codec(Limits(total_bytes_max=1 << 24, text_bytes_max=1024))
 
 OPENING_DUE, OPENING_DROPPED, OPENING_SENT, RESOLUTION_DUE, RESOLUTION_DROPPED, RESOLUTION_SENT = range(6)
-"""The steps of a delivery, in order. They are stored."""
+"""The steps of an alert's delivery, in order. These numbers are persisted."""
 
 Progress = tuple[str, int, str]
 """A destination's name, its step, and the error that holds it there."""
@@ -69,14 +69,14 @@ def for_alerts(record: AlertRecord) -> ForPart:
 
 
 class AlertsState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for open and recent alerts; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
     def __init__(self, facts: Callable[[], Facts]) -> None:
         self._facts = facts
         self.records: Mapping[str, AlertRecord] = {}
-        """By id, in the order of opening or, once resolved, of resolving. Each change makes a new mapping."""
+        """Alerts by id, in the order of opening or, once resolved, of resolving. Each change makes a new mapping."""
 
     def run(self, payload: bytes, context: Context) -> Result:
         if self._facts().founded.feature_level < ALERTS_LEVEL:

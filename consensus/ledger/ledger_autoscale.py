@@ -52,7 +52,7 @@ def for_autoscale(change: Autoscale) -> ForPart:
 
 
 class AutoscaleState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for autoscaling decisions; see `consensus.fsm.parts.Part`."""
 
     name = PART
 

@@ -1,8 +1,7 @@
-"""The ledger part for public names: domains, each node's HTTPS settings, and certificate orders.
+"""The cluster state for public names: domains, each node's HTTPS settings, and certificate orders.
 
-Certificates and their keys are not here. They are sealed secrets, which the leader encrypts again when the data key is
-rotated. An order lasts from the first attempt to get a certificate until one succeeds, so a new leader continues its
-back-off.
+Certificates and their keys are stored elsewhere, as secrets that the leader re-encrypts when the data key is rotated.
+An order lasts from the first attempt to get a certificate until one succeeds, so a new leader continues its back-off.
 """
 
 from __future__ import annotations
@@ -92,7 +91,7 @@ class DropDomain:
 @DOMAINS.message("domains.set-node")
 @dataclass(frozen=True, slots=True)
 class SetNode:
-    """Replace a node's settings. Failed orders are retried at once, because the change may have been the cure."""
+    """Replace a node's settings. Failed certificate orders are retried immediately, in case this fixes them."""
 
     node_id: NodeId
     settings: NodeSettings
@@ -159,7 +158,7 @@ def for_domains(change: Change) -> ForPart:
 
 
 class DomainsState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for domains and certificate orders; see `consensus.fsm.parts.Part`."""
 
     name = PART
 

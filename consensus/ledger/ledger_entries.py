@@ -1,8 +1,8 @@
-"""Every kind of entry the ledger can hold, and the results of applying one.
+"""The entry types of the cluster state's log, and the results of applying them.
 
-A proposal is an entry with the proposer's session and sequence and the leader's time. Applying never raises for what
-an entry *says*: a refusal is a result, equal on every replica. An entry of an unknown kind stops the node
-with "upgrade".
+A proposal wraps an entry with the proposer's session and sequence number and the leader's time. Applying never raises
+because of an entry's content: a refusal is a result, identical on every replica. An unknown entry type stops the node
+and asks for an upgrade.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ LEDGER = Codec()
 @LEDGER.message("ledger.noop")
 @dataclass(frozen=True, slots=True)
 class Noop:
-    """What a new leader appends to commit its term (Raft §8), and what a linearizable check may write."""
+    """An entry that changes nothing, for committing a new leader's term (Raft §8) or checking linearizability."""
 
 
 @LEDGER.message("ledger.open-session")
 @dataclass(frozen=True, slots=True)
 class OpenSession:
-    """Gives the proposer a session; its id, in hex, is the result's detail.
+    """Opens a session for exactly-once proposals. The result's detail is its id, in hex.
 
-    The id is the entry's own index and term, so a session that was dropped, or given up with its epoch, can never come
-    to life again under its old id, and a duplicate of this entry only makes one more session.
+    The id is the entry's index and term, so a session that was evicted or lost in a recovery can never be reopened, and
+    a duplicate of this entry only opens another session.
     """
 
 
@@ -62,10 +62,10 @@ class CreateMesh:
 @LEDGER.message("ledger.add-invite", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class AddInvite:
-    """An invite that is good for so long from the leader's time on: the issuer's clock may be wrong."""
+    """Adds an invite that is valid for `life_ms` by the leader's clock, because the issuer's clock may be wrong."""
 
     invite: Invite
-    life_ms: int  # 0, of an older program: until the invite's own `expires_ms`
+    life_ms: int  # 0 from older versions: use the invite's own `expires_ms`
 
 
 @LEDGER.message("ledger.void-invite")
@@ -77,17 +77,17 @@ class VoidInvite:
 @LEDGER.message("ledger.admit")
 @dataclass(frozen=True, slots=True)
 class Admit:
-    """A use of an invite. Check and decrement are one step of apply (attack 1); the same key gets the same answer."""
+    """Admits a node, checking and consuming a use of its invite atomically. A retry with the same key is idempotent."""
 
     token_id: str
     member: Member
-    shares: tuple[KeyShare, ...]  # the mesh keys, sealed to the joiner by whoever admits it
+    shares: tuple[KeyShare, ...]  # the mesh keys, encrypted for the joiner by the admitting node
 
 
 @LEDGER.message("ledger.remove-member", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
-    """The end of a membership, unless one of those has been removed meanwhile who were to do without it."""
+    """Removes a member, unless one of the nodes in `relies_on`, which must remain, has been removed meanwhile."""
 
     node_id: NodeId
     reason: str
@@ -97,7 +97,7 @@ class RemoveMember:
 @LEDGER.message("ledger.change-member", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class ChangeMember:
-    """New values for what an operator may change; None leaves a field as it is."""
+    """Updates a member's settings; None leaves a field unchanged."""
 
     node_id: NodeId
     labels: Labels | None
@@ -108,19 +108,19 @@ class ChangeMember:
     away_until_ms: int | None
     addresses: tuple[str, ...] | None
     feature_level: int | None
-    set_labels: Labels = ()  # beside those that it has; an empty value takes one away
+    set_labels: Labels = ()  # merged into the existing labels; an empty value removes one
 
 
 @LEDGER.message("ledger.register-boot", version=2, upgrades={1: lambda fields: [*fields, [], False]})
 @dataclass(frozen=True, slots=True)
 class RegisterBoot:
-    """A node's start. Refused (`fenced.old`, `fenced.store`, `fenced.clone`) when the ledger knows better."""
+    """Registers a node's boot. Stale or cloned state is refused as `fenced.old`, `fenced.store` or `fenced.clone`."""
 
     node_id: NodeId
     boot: BootMark
-    new_store: bool  # the node says itself that its log is new: it comes back as a learner
-    follows: tuple[BootMark, ...] = ()  # as far as its home knows, one of these is what the ledger names; (): not told
-    copied: bool = False  # the node says itself that its home is a copy: what was promised since is not in it
+    new_store: bool  # the node declares that its log is new, and rejoins as a learner
+    follows: tuple[BootMark, ...] = ()  # its earlier boots, which must include the registered one; () if not sent
+    copied: bool = False  # the node declares that its state directory is a copy, which may lack later votes
 
 
 @LEDGER.message("ledger.mark-seen")
@@ -134,7 +134,7 @@ class MarkSeen:
 @LEDGER.message("ledger.mark-relearned")
 @dataclass(frozen=True, slots=True)
 class MarkRelearned:
-    """The leader made this member, whose log was new, a learner that caught up: its votes may count again."""
+    """Makes a member that lost its log eligible to vote again, now that its forgotten votes no longer matter."""
 
     node_id: NodeId
 
@@ -142,7 +142,7 @@ class MarkRelearned:
 @LEDGER.message("ledger.mark-out")
 @dataclass(frozen=True, slots=True)
 class MarkOut:
-    """The leader's duty: this node was down too long; only this moves what ran on it."""
+    """Marks a node as out of service after it was down too long. Only this, not gossip, moves its workloads."""
 
     node_id: NodeId
     reason: str
@@ -178,7 +178,7 @@ class RaiseFeatureLevel:
 @LEDGER.message("ledger.open-epoch")
 @dataclass(frozen=True, slots=True)
 class OpenEpoch:
-    """`freecloud recover`: the survivors go on under a new epoch."""
+    """Records the new epoch after `freecloud recover`."""
 
     epoch: int
     reason: str
@@ -199,10 +199,10 @@ class PutRelease:
 @LEDGER.message("ledger.set-app")
 @dataclass(frozen=True, slots=True)
 class SetApp:
-    """Roll back, mark a release stable or failed. The number of replicas stays the ledger's (see `ScaleApp`).
+    """Rolls an app back, or marks its release stable or failed. The replica count is unchanged (see `ScaleApp`).
 
-    Args of apply: `expected_current` must be the app's current release or the entry is refused as `conflict`,
-    so that an old plan never lands on a newer deploy.
+    It is refused as `conflict` unless `expected_current` is the app's current release, so that a stale plan never
+    overwrites a newer deploy.
     """
 
     expected_current: int
@@ -212,7 +212,7 @@ class SetApp:
 @LEDGER.message("ledger.scale-app")
 @dataclass(frozen=True, slots=True)
 class ScaleApp:
-    """How many replicas a user wants; an entry of its own, so that no plan of a leader can undo it."""
+    """Sets an app's desired replica count. It is separate from `SetApp`, so that no leader's plan can undo it."""
 
     app: str
     replicas: int
@@ -227,10 +227,10 @@ class RemoveApp:
 @LEDGER.message("ledger.assign")
 @dataclass(frozen=True, slots=True)
 class Assign:
-    """Put one new replica of a release on a node.
+    """Assigns one new replica of a release to a node.
 
-    `number` becomes part of its id, and must be the app's next one: of two plans made from one view only the first
-    lands, so a deposed leader's late plan never adds a second replica.
+    `number` becomes part of the replica's id and must be the app's next one. Of two plans made from the same state only
+    the first applies, so a deposed leader's late plan never adds a second replica.
     """
 
     app: str
@@ -243,7 +243,7 @@ class Assign:
 @LEDGER.message("ledger.unassign")
 @dataclass(frozen=True, slots=True)
 class Unassign:
-    """Take a replica away. `index` is the assignment's; another one is refused as `conflict`."""
+    """Removes an app replica; refused as `conflict` unless `index` is that of its assignment."""
 
     replica_id: str
     index: int
@@ -256,10 +256,10 @@ class Unassign:
 @LEDGER.message("ledger.put-api-token", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class PutApiToken:
-    """A token that is good for so long from the leader's time on, as an invite is."""
+    """Adds an API token that is valid for `life_ms` by the leader's clock."""
 
     token: ApiToken
-    life_ms: int = 0  # 0, of an older program: until the token's own `expires_ms`
+    life_ms: int = 0  # 0 from older versions: use the token's own `expires_ms`
 
 
 @LEDGER.message("ledger.revoke-api-token")
@@ -276,7 +276,7 @@ NO_SECRET = b"absent"
 @dataclass(frozen=True, slots=True)
 class PutSecret:
     secret: SecretRecord
-    instead_of: bytes = b""  # the mark of the one that it was made from, if it is the same value under a newer key
+    instead_of: bytes = b""  # when re-encrypting, the `mark` of the record to replace (compare-and-set)
 
 
 @LEDGER.message("ledger.remove-secret")
@@ -285,21 +285,21 @@ class RemoveSecret:
     name: str
 
 
-# --- parts ----------------------------------------------------------------------------------------------------
+# --- sub-state-machines -----------------------------------------------------------------------------------------
 
 
 @LEDGER.message("ledger.for-part", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class ForPart:
-    """An entry of a state machine of its own (`consensus.fsm.parts`), which alone can read it.
+    """An opaque entry for a sub-state-machine (`consensus.fsm.parts`).
 
-    Refused as `key.old` if what it tells of was sealed while the mesh's data key was another one, or if that key has to
-    go: a member that was removed may know all that was ever sealed under it.
+    It is refused as `key.old` if it refers to data encrypted under an outdated or retired data key, because a removed
+    member may know that key.
     """
 
     part: str
     payload: bytes
-    sealed_under: int = 0  # the generation of the data key then; 0: it tells of nothing that is sealed
+    sealed_under: int = 0  # the data key generation used; 0 if the entry refers to no encrypted data
 
 
 # --- the envelope and its results -----------------------------------------------------------------------------
@@ -336,22 +336,22 @@ Entry = (
 )
 
 ABOUT_MEMBERS = frozenset({CreateMesh, Admit, RemoveMember, ChangeMember, RegisterBoot, MarkRelearned, OpenEpoch})
-"""What changes whom a node trusts, and hence whose links it keeps: that is acted on at once."""
+"""The entry types that can change which peers a node trusts and stays linked to. Watchers get them without delay."""
 
 
 @LEDGER.message("ledger.proposal")
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """One request in one session. The same (session, sequence) again returns the stored result and runs nothing.
+    """One request in a session. Repeating a (session, sequence) pair returns the stored result without rerunning it.
 
-    Only `Noop`, `OpenSession` and `CreateMesh` may come without a session (session_id b"", sequence 0). A session
-    that the ledger does not know (any more) is refused as `session.unknown`: the proposer opens another, and an
-    outcome it was still waiting for is unknown to it (never run twice).
+    Only `Noop`, `OpenSession` and `CreateMesh` may have no session (session_id b"", sequence 0). An unknown or evicted
+    session is refused as `session.unknown`. The proposer then opens another, and reports a pending request's outcome as
+    unknown instead of running it twice.
     """
 
     proposer: NodeId
-    session_id: bytes  # as OpenSession gave it
-    sequence: int  # 1, 2, 3 …; one in flight a session (a proposer holds several sessions)
+    session_id: bytes  # from `OpenSession`
+    sequence: int  # 1, 2, 3 …; one in flight per session (a proposer holds several sessions)
     time_ms: int  # the leader's clock when it took the request
     entry: Entry
 
@@ -359,7 +359,7 @@ class Proposal:
 @LEDGER.message("ledger.done")
 @dataclass(frozen=True, slots=True)
 class Done:
-    """Applied. `detail` names what apply decided (a replica id); usually empty."""
+    """The result of a successful entry. `detail` is usually empty, or a value such as a new replica's id."""
 
     detail: str
 
@@ -367,7 +367,7 @@ class Done:
 @LEDGER.message("ledger.refused")
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Understood and not done; the fields are those of an error of `mesh.errors`."""
+    """The result of a committed entry that the state machine rejected, with the fields of a `mesh.errors` error."""
 
     code: str
     kind: str  # mesh.errors.Kind value
@@ -379,17 +379,17 @@ class Refused:
 Result = Done | Refused
 
 RESULTS_MAX = 512
-"""Whose bytes are remembered: more than there are requests under way, each with a detail of its own."""
+"""The size of the result encoding and decoding caches; larger than the number of requests in flight."""
 
 
 def encode_result(result: Result) -> bytes:
-    """As it stands in a session and travels."""
+    """Encode an entry's result for storage in a session and for the wire."""
     return _encode_done(result.detail) if type(result) is Done else LEDGER.encode(result)
 
 
 @lru_cache(RESULTS_MAX)
 def _encode_done(detail: str) -> bytes:
-    """Nearly all are the same few."""
+    """Encode a `Done` result; cached, because nearly all have one of a few details."""
     return LEDGER.encode(Done(detail))
 
 

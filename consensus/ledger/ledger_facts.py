@@ -1,7 +1,7 @@
-"""The agreed facts, and the one message that a snapshot of them is.
+"""The core tables of the cluster state, and their snapshot format.
 
-`Facts` is filled by the apply functions alone. Everyone else reads it; all values are frozen records, so a shallow
-copy of a dictionary is a consistent view for as long as its reader likes.
+Only the apply functions modify `Facts`. All values are frozen records, so a shallow copy of a dictionary stays a
+consistent view indefinitely.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
 
 SNAPSHOT = Codec(Limits(total_bytes_max=1024 * 1024 * 1024, bytes_max=1024 * 1024 * 1024, items_max=1_000_000))
-"""The ledger is refused at 1 GiB (limits page), so its snapshot is too."""
+"""The codec for cluster state snapshots, which are limited to 1 GiB like the state itself."""
 
 RESTORE_LEVEL = 21
 """The first feature level whose nodes know the entries that restore a backup."""
@@ -38,15 +38,15 @@ RESTORE_LEVEL = 21
 
 @dataclass(frozen=True, slots=True)
 class LedgerLimits:
-    """How much of each kind the ledger holds. They decide about entries, so every replica has the same.
+    """Size limits of the cluster state. They affect entries' results, so every replica must use the same.
 
     Args:
-        members: Removed ones count: their tombstones stay.
-        sessions: Of all proposers; most propose rarely. The one unused the longest makes room.
-        sessions_of_one: Proposer: it uses up to 64 at once, and each of its starts leaves some behind.
-        secret_bytes: Of one secret's ciphertext.
-        releases_kept: Of an app, for a rollback; older ones that nothing refers to go with the next deploy.
-        invite_kept_ms: A spent invite stays a week, so that "expired" and "used up" can be told from "unknown".
+        members: Includes removed members, whose tombstones stay.
+        sessions: Across all proposers. The least recently used session is evicted.
+        sessions_of_one: Per proposer. A node uses up to 64 at once, and each restart leaves some behind.
+        secret_bytes: The size of one secret's ciphertext.
+        releases_kept: Per app, for rollbacks. Older, unreferenced releases are deleted at the next deploy.
+        invite_kept_ms: How long an expired invite is kept, to report "expired" or "used up" instead of "unknown".
     """
 
     members: int = 10_000
@@ -65,7 +65,7 @@ LEDGER_LIMITS = LedgerLimits()
 
 @dataclass(slots=True)
 class Facts:
-    """Everything the mesh has agreed on, by its key."""
+    """The core tables of the cluster state, as dictionaries of records."""
 
     limits: LedgerLimits = LEDGER_LIMITS
     mesh: MeshRecord | None = None
@@ -83,17 +83,17 @@ class Facts:
 
     @property
     def founded(self) -> MeshRecord:
-        """The mesh's own record; a member proposes every entry but the first, so there is one."""
+        """The mesh's record, which exists for every entry after `CreateMesh`."""
         assert self.mesh is not None
         return self.mesh
 
     def active(self, node_id: NodeId) -> Member | None:
-        """The member of this id unless it was removed."""
+        """Return the member with this id; None if it is unknown or removed."""
         member = self.members.get(node_id)
         return None if member is None or member.status is MemberStatus.REMOVED else member
 
     def newest_key(self, purpose: str) -> KeyGeneration | None:
-        """The generation that seals; older ones only open."""
+        """Return the newest generation of a key, which is used to encrypt; older ones only decrypt."""
         found = [key for (name, _), key in self.keys.items() if name == purpose]
         return max(found, key=lambda key: key.generation, default=None)
 
@@ -101,7 +101,7 @@ class Facts:
 @SNAPSHOT.message("ledger.snapshot", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """All facts at one index, each kind in the order of its key, so that equal states have equal bytes."""
+    """The core cluster state at one index. Each table is sorted by key, so equal states have equal bytes."""
 
     applied: int
     mesh: MeshRecord | None
@@ -128,14 +128,14 @@ class PartSnapshot:
 @SNAPSHOT.message("ledger.snapshot-with-parts")
 @dataclass(frozen=True, slots=True)
 class SnapshotWithParts:
-    """A snapshot of its own kind: as long as no part holds anything, an older program can read the plain one."""
+    """A snapshot that includes sub-state-machines. While all are empty, `Snapshot` is used, for older versions."""
 
     ledger: Snapshot
     parts: tuple[PartSnapshot, ...]  # by name
 
 
 def to_snapshot(facts: Facts, applied: int) -> Snapshot:
-    """The facts as one message."""
+    """Convert the cluster state's core tables to a snapshot message."""
     return Snapshot(
         applied,
         facts.mesh,
@@ -159,7 +159,7 @@ def to_snapshot(facts: Facts, applied: int) -> Snapshot:
 
 
 def from_snapshot(snapshot: Snapshot, limits: LedgerLimits) -> Facts:
-    """The facts that `to_snapshot` wrote."""
+    """Rebuild the cluster state's core tables from a snapshot message."""
     return Facts(
         limits=limits,
         mesh=snapshot.mesh,
@@ -179,13 +179,13 @@ def from_snapshot(snapshot: Snapshot, limits: LedgerLimits) -> Facts:
 
 @dataclass(slots=True)  # not frozen, which costs 0.3 µs for each entry on each node
 class Context:
-    """What an apply function may know besides the facts: all of it stands in the log, none of it is this node's."""
+    """Metadata of the entry being applied. All of it comes from the log, so it is the same on every node."""
 
     index: int
-    term: int  # with the index it names an entry for ever; the index alone does not
+    term: int  # index and term identify an entry; the index alone can be reused
     time_ms: int  # the leader's, from the proposal
     proposer: NodeId
-    feature_level: int = 0  # the mesh's, told to the ledger's stored parts alone
+    feature_level: int = 0  # the mesh's; set only for the ledger's file-backed sub-state-machines
 
 
 def done(detail: str = "") -> Done:

@@ -1,4 +1,4 @@
-"""The ledger part for hosted nodes: untrusted members that run in a provider's container and never join by themselves.
+"""The cluster state for hosted nodes: untrusted members in a provider's container, which never join by themselves.
 
 One entry admits the member and records it as hosted, so no replica ever sees one without the other.
 """
@@ -21,7 +21,7 @@ from mesh.versioned import Codec, Limits
 PART = "hosted"
 
 HOSTED_LEVEL = 15
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports hosted nodes."""
 
 LISTED_MAX = 16
 """A hosted node starts with the certificates of at most this many trusted members."""
@@ -59,7 +59,7 @@ def for_hosted(change: AdmitHosted | SetListed) -> ForPart:
 
 
 class HostedState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for nodes in providers' containers; see `consensus.fsm.parts.Part`."""
 
     name = PART
 

@@ -35,7 +35,7 @@ CLOCK_ERROR_MS = 24 * 3_600_000
 """A recorded time this far in the future came from a wrong clock, and does not hold back cron jobs."""
 
 SLOTS_KEPT = 8
-"""Slots remembered for each job. They are a minute apart or more, so they span more than `LATE_MS`."""
+"""Used cron slots remembered per job. They are a minute apart or more, so they span more than `LATE_MS`."""
 
 JOBS_KEPT = 100
 RUNS_KEPT_PER_JOB = 10
@@ -135,7 +135,7 @@ class PlaceRun:
 
     app: str
     release: int
-    release_created_ms: int  # tells the release from one with the same number of a removed app
+    release_created_ms: int  # distinguishes it from a removed app's release with the same number
     node: NodeId  # "": skip the slot, however late it is
     job: str = ""
     slot_ms: int = 0
@@ -212,10 +212,10 @@ def run_change(entry: object) -> RunChange | None:
 
 
 class Runs:
-    """The agreed runs at one index; see `consensus.fsm.parts.Part`.
+    """The sub-state-machine for release commands, cron runs and restarts; see `consensus.fsm.parts.Part`.
 
     Args:
-        facts: Returns the ledger's own facts.
+        facts: Returns the core tables of the cluster state.
     """
 
     name = PART
@@ -257,7 +257,7 @@ class Runs:
         return refused("unreadable", f"a {type(change).__name__} is not an entry")
 
     def remove_app(self, app: str) -> None:
-        """Forget a removed app, except for what binds the next app of that name: unfinished runs and used slots."""
+        """Forget a removed app, except its unfinished runs and used cron slots, which a recreated app must respect."""
         known = self._apps.get(app)
         if known is None:
             return

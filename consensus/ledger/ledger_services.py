@@ -1,8 +1,8 @@
-"""The ledger part for the services that `nodes add` creates at providers.
+"""The cluster state for the services that `nodes add` creates at hosting providers.
 
 A record is written before its service is created and dropped after the service is deleted, so it outlives the member.
-The member is admitted once the provider has told its URL. Each attempt at creating the service has a new key, because
-the private key exists only in the service's variables.
+The member is admitted once the provider has returned its URL. Each attempt at creating the service has a new key,
+because the private key exists only in the service's variables.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mesh.versioned import Codec, Limits
 PART = "services"
 
 SERVICES_LEVEL = 16
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports services at providers."""
 
 SERVICES_MAX = 256
 ENTRY_BYTES_MAX = 32 * 1024
@@ -126,7 +126,7 @@ def for_services(change: ServiceChange) -> ForPart:
 
 
 class ServicesState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for services at hosting providers; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
@@ -135,7 +135,7 @@ class ServicesState:
         self._hosted = hosted
         self._records: dict[str, ServiceRecord] = {}
         self.records: Mapping[str, ServiceRecord] = MappingProxyType(self._records)
-        """By the service's name at its provider."""
+        """Service records, by the service's name at its provider."""
         self.sources: tuple[NodeSource, ...] = ()
         """The last image and the last repository that a user chose, the newer one first."""
 

@@ -1,4 +1,4 @@
-"""The ledger part for static sites that were published at hosting providers.
+"""The cluster state for static sites that were published at hosting providers.
 
 A site is recorded before it is created, so the mesh knows every site that an interrupted deploy may have left.
 """
@@ -19,7 +19,7 @@ from mesh.versioned import Codec, Limits
 PART = "sites"
 
 SITES_LEVEL = 16
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports published sites."""
 
 SITES_MAX = 1000
 
@@ -86,7 +86,7 @@ def invalid_field(site: SiteRecord) -> str:
 
 
 class SitesState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for published static sites; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
@@ -94,7 +94,7 @@ class SitesState:
         self._facts = facts
         self._records: dict[tuple[str, str], SiteRecord] = {}
         self.records: Mapping[tuple[str, str], SiteRecord] = MappingProxyType(self._records)
-        """By app and provider."""
+        """Site records, by app and provider."""
 
     def run(self, payload: bytes, context: Context) -> Result:
         if self._facts().founded.feature_level < SITES_LEVEL:

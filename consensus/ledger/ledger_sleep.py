@@ -1,4 +1,4 @@
-"""The ledger part for hosted nodes that sleep: which are asleep, and how long each was awake this month.
+"""The cluster state for hosted nodes that sleep: which are asleep, and how long each was awake this month.
 
 A provider stops a container some time after its last inbound byte. Each entry therefore counts the node as awake from
 the entry's time until `PROVIDER_IDLE_MS` later, and overlapping periods count once.
@@ -23,7 +23,7 @@ from mesh.versioned import Codec, Limits
 PART = "sleep"
 
 SLEEP_LEVEL = 16
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports sleeping nodes."""
 
 PROVIDER_IDLE_MS = 15 * 60 * 1000
 DAY_MS = 24 * 3600 * 1000
@@ -34,7 +34,7 @@ CALENDAR_CYCLE_DAYS = 146_097
 REPORT_BYTES_MAX, HEALTHY_MAX, REASON_CHARACTERS_MAX = 8192, 200, 200
 
 REMOVED_MAX = 64
-"""Removed nodes whose hours still count against this month's allowance."""
+"""The most removed nodes whose awake hours still count against this month's allowance."""
 
 SLEEP = Codec(Limits(total_bytes_max=1 << 26))
 
@@ -152,7 +152,7 @@ def record_after(record: SleepRecord, change: SleepChange, index: int, now_ms: i
 
 
 class SleepState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for hosted nodes' sleep phases and awake hours; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
@@ -161,7 +161,7 @@ class SleepState:
         self._hosted = hosted
         self._records: dict[NodeId, SleepRecord] = {}
         self.records: Mapping[NodeId, SleepRecord] = MappingProxyType(self._records)
-        """Includes the nodes that were removed this month."""
+        """Sleep records by node, including nodes that were removed this month."""
         self.on_event: Callable[[Context, str, str], None] = lambda context, kind, text: None
 
     @property
@@ -174,7 +174,7 @@ class SleepState:
 
     @property
     def asleep(self) -> dict[NodeId, int]:
-        """The members that no trusted node dials, each with the time in milliseconds since when."""
+        """The members that are asleep or failed to wake, and so are not dialled, each with its `since_ms`."""
         resting = (Phase.ASLEEP, Phase.FAILED)
         return {node_id: record.since_ms for node_id, record in self.nodes.items() if record.phase in resting}
 

@@ -1,8 +1,8 @@
-"""What an applied log means: the ledger's state machine.
+"""The state machine of the cluster state.
 
-`apply` is deterministic: no clock, no chance, no environment, nothing of this node. For what an entry
-says it never raises: a refusal is a result, the same on every replica. What raises is an entry that this
-program cannot read: that stops the node, which never skips.
+`apply` is deterministic: it uses no clock, randomness, environment or node-local state. It never raises because of an
+entry's content; a refusal is a result, identical on every replica. It does raise on an entry that this version cannot
+read, which stops the node instead of skipping the entry.
 """
 
 from __future__ import annotations
@@ -81,18 +81,18 @@ WITHOUT_PROPOSER = frozenset({Noop, CreateMesh})
 
 
 class LedgerState:
-    """The agreed state at one index. Reading is free; only `apply` and `restore` change it.
+    """The cluster state at one log index. Reads need no I/O, and only `apply` and `restore` change it.
 
     Args:
-        limits: The same on every replica of a mesh.
-        parts: More state machines beside this one, new ones; they belong to it.
+        limits: Must be the same on every replica of a mesh.
+        parts: Additional, newly created sub-state-machines; this object owns them.
     """
 
     def __init__(self, limits: LedgerLimits = LEDGER_LIMITS, parts: Iterable[Part] = ()) -> None:
         self.layout = LayoutState()
-        """Which nodes hold which part of the data; a part that every ledger has."""
+        """The storage layout: which nodes hold each partition."""
         self.directory = Directory()
-        """Which other groups there are; another such part."""
+        """The list of the object index's Raft groups."""
         self.runs = Runs(lambda: self._facts)
         """Release commands, cron runs and restarts of apps."""
         self.alerts = AlertsState(lambda: self._facts)
@@ -121,42 +121,42 @@ class LedgerState:
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
-        self._apply = dict(APPLY)  # who tells of changes puts its own in between
+        self._apply = dict(APPLY)  # a copy, so that event reporting can wrap the functions
         self.applied = 0
         """The index of the last applied entry; 0 before the first."""
         self.members_at = 0
         """The last index at which the members may have changed."""
         self.news = 0
-        """How often, since this copy was made, more changed than what a stored part holds."""
+        """A local counter of changes to anything other than the file-backed sub-state-machines."""
         self.members = MappingProxyType(self._facts.members)
-        """Every member that ever was; removed ones stay as tombstones."""
-        self._read: dict[bytes, Proposal] = {}  # entries that may come, and what stands in them
+        """All members, including removed ones, which stay as tombstones."""
+        self._read: dict[bytes, Proposal] = {}  # decoded proposals that are not yet applied, by payload
         self.stored_parts = {name: part for name, part in self._parts.items() if isinstance(part, StoredPart)}
-        """Those that lie in files of their own."""
+        """The file-backed sub-state-machines, by name."""
         self._gapless = [part for part in self._parts.values() if isinstance(part, GaplessPart)]
         self._batch = PartBatch()
-        self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be
+        self._ahead: list[StoredPart] = list(self.stored_parts.values())  # their files may be ahead or missing
 
     def note_read(self, proposals: Mapping[bytes, Proposal]) -> None:
-        """Whoever appended these entries had to read them: when they are applied here, they need not be read again."""
+        """Cache proposals that this node decoded as leader, so that `apply` need not decode them again."""
         self._read.update(proposals)
 
     def batch(self) -> AbstractContextManager[None]:
-        """What parts are told within is one transaction for each; a part that is told nothing is left alone."""
+        """Return a context whose entries share one transaction in each state file that they touch."""
         return self._batch
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
-        """Apply the committed entry at this index; returns the encoded `Result`.
+        """Apply the committed entry at this index, and return the encoded `Result`.
 
         Args:
-            index: Exactly one above `applied` for entries in order; Raft's own entries are told by `advance`.
-            term: The entry's term; part of names alone.
+            index: One above `applied`. Raft-internal entries go through `advance` instead.
+            term: The entry's term, used only to identify the entry.
             payload: An encoded `Proposal`.
 
         Raises:
-            UpgradeNeeded: The entry was written by a newer program; this node must stop.
-            ProtocolError: The bytes are no proposal; they were checked before they were appended, so memory or disk
-                lied and this node must stop.
+            UpgradeNeeded: A newer version wrote the entry; this node must stop.
+            ProtocolError: The payload is invalid. It was validated before it was appended, so memory or disk is corrupt
+                and this node must stop.
         """
         assert index > self.applied, f"entry {index} was applied already, up to {self.applied}"
         proposal: Proposal | None
@@ -164,7 +164,7 @@ class LedgerState:
             proposal = LEDGER.decode(payload, Proposal)
         elif (proposal := self._read.pop(payload, None)) is None:
             proposal = LEDGER.decode(payload, Proposal)
-            self._read.clear()  # another leader's: what this one has appended may never be committed
+            self._read.clear()  # another leader's entry, so the cached ones may never commit
         try:
             result = self._apply_once(proposal, Context(index, term, proposal.time_ms, proposal.proposer))
         except Unfinished:
@@ -176,14 +176,14 @@ class LedgerState:
         return result
 
     def advance(self, index: int) -> None:
-        """Note that the entry at this index was Raft's own (a no-op, a configuration) and means nothing here."""
-        self.news += 1  # a leader's first entry, or other voters: rare, and somebody may wait for it
+        """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
+        self.news += 1  # a new leader or new voters: rare, and a watcher may be waiting for it
         self.applied = max(self.applied, index)
         if self._ahead:
             self._look_ahead()
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """See `StateMachine.starts_in`; raises as `apply` does."""
+        """Return the node boots that these unapplied entries would register if committed. Raises as `apply`."""
         trial = Facts(self._facts.limits)
         trial.members.update(self.members)
         starts = {}
@@ -200,16 +200,16 @@ class LedgerState:
 
     @property
     def is_complete(self) -> bool:
-        """Whether each part has what it needs for the next entry to be applied."""
+        """Whether no state file is missing, so that the next entry can be applied."""
         return all(part.wanted is None for part in self.stored_parts.values())
 
     @property
     def has_files(self) -> bool:
-        """Whether a stored part has anything: then a snapshot is not all that somebody needs who is sent one."""
+        """Whether any state file holds data, which a snapshot's recipient must fetch separately."""
         return any(part.applied or part.wanted for part in self.stored_parts.values())
 
     def go_without(self, term: int) -> None:
-        """What is wanted for a part is nowhere any more; see `StoredPart`."""
+        """Give up on missing state files and continue from `term` with the local data; see `StoredPart.go_without`."""
         for part in self.stored_parts.values():
             if part.wanted is not None:
                 part.go_without(term)
@@ -224,7 +224,7 @@ class LedgerState:
 
     @property
     def wants_care(self) -> bool:
-        """Whether a part's file is to be fetched, or to be settled."""
+        """Whether any state file must be fetched or checkpointed."""
         for part in self.stored_parts.values():  # noqa: SIM110 (asked after each change)
             if part.wanted is not None or part.is_grown:
                 return True
@@ -232,11 +232,11 @@ class LedgerState:
 
     @property
     def is_whole(self) -> bool:
-        """Whether what all parts say is of the same moment as the ledger."""
+        """Whether every state file matches the applied index, being neither ahead nor missing."""
         return not self._ahead
 
     def note_fetched(self) -> None:
-        """The files that were wanted are there: it may be whole now, and in a quiet mesh no entry comes to show it."""
+        """Update `is_whole` after missing files arrived, because an idle mesh applies no entry that would."""
         self._look_ahead()
 
     def _look_ahead(self) -> None:
@@ -253,7 +253,7 @@ class LedgerState:
         return result
 
     def run(self, entry: Entry, context: Context) -> Result:
-        """Apply an entry that is no repetition; `apply` calls it."""
+        """Apply an entry that has passed duplicate detection; called by `apply`."""
         kind = type(entry)
         if kind in ABOUT_MEMBERS:
             self.members_at = context.index
@@ -267,7 +267,7 @@ class LedgerState:
             if old := apply_credentials.old_seal(self._facts, entry.sealed_under):
                 return old
             if entry.payload == CHECK:
-                self._batch.end()  # all look at the state behind the same entry
+                self._batch.end()  # commit first, so that all nodes digest the same state
             elif entry.part in self.stored_parts:
                 context.feature_level = self._facts.founded.feature_level
                 self._batch.begin(self.stored_parts[entry.part])
@@ -286,29 +286,29 @@ class LedgerState:
         return result
 
     def snapshot(self) -> bytes:
-        """The whole state as canonical bytes: equal states give equal bytes."""
+        """Serialize the whole state canonically, so that equal states give equal bytes."""
         mine = to_snapshot(self._facts, self.applied)
         parts = [PartSnapshot(name, part.snapshot(self.applied)) for name, part in sorted(self._parts.items())]
         held = tuple(part for part in parts if part.payload)
         return SNAPSHOT.encode(SnapshotWithParts(mine, held) if held else mine)
 
     def check(self, payload: bytes) -> None:
-        """Read what `snapshot` wrote, and change nothing.
+        """Validate a snapshot without changing the state.
 
         Raises:
-            DamagedError: The bytes are no snapshot.
-            UpgradeNeeded: A newer program wrote it.
+            DamagedError: The payload is not a valid snapshot.
+            UpgradeNeeded: A newer version wrote it.
         """
         _, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
             part.check(held.get(name, b""))
 
     def restore(self, payload: bytes) -> None:
-        """Become the state that `snapshot` wrote.
+        """Replace the state with a snapshot.
 
         Raises:
-            DamagedError: The bytes are no snapshot, or the file of a part is not what it says; nothing is changed.
-            UpgradeNeeded: A newer program wrote it.
+            DamagedError: The snapshot is invalid, or a state file contradicts it; nothing is changed.
+            UpgradeNeeded: A newer version wrote it.
         """
         message, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
@@ -322,7 +322,7 @@ class LedgerState:
         self._look_ahead()
 
     def _read_snapshot(self, payload: bytes) -> tuple[Snapshot, Mapping[str, bytes]]:
-        """The ledger's own facts, and what each part has said."""
+        """Decode a snapshot into the core tables and each sub-state-machine's payload."""
         try:
             told: object = SNAPSHOT.decode(payload)
         except ProtocolError as error:
@@ -337,7 +337,7 @@ class LedgerState:
         return message, held
 
     def digest(self) -> bytes:
-        """32 bytes that are equal on every replica at the same index."""
+        """Return a 32-byte hash of the state, which is equal on all replicas at the same index."""
         return hashlib.blake2b(self.snapshot(), digest_size=32).digest()
 
     @property
@@ -385,11 +385,11 @@ class LedgerState:
         return MappingProxyType(self._facts.sessions)
 
     def part(self, name: str) -> Part:
-        """The state machine of this name beside this one."""
+        """Return the sub-state-machine with this name."""
         return self._parts[name]
 
     def active_members(self) -> dict[NodeId, Member]:
-        """The members that were not removed."""
+        """Return the members that have not been removed."""
         return {node_id: member for node_id, member in self._facts.members.items() if self._facts.active(node_id)}
 
     def newest_key(self, purpose: str) -> KeyGeneration | None:
@@ -397,5 +397,5 @@ class LedgerState:
 
 
 def is_done(result: Result) -> bool:
-    """True if the entry was applied, False if it was refused."""
+    """Return whether the entry succeeded, as opposed to being refused."""
     return isinstance(result, Done)

@@ -1,8 +1,9 @@
-"""The ledger part for the credential vault: a header and entries that the ledger cannot decrypt.
+"""The cluster state for the credential vault: a header and entries that the ledger cannot decrypt.
 
-Clients verify signatures, and check that an entry's bytes agree with its record here. The ledger adds the one thing
-that a signature cannot show: that an entry is not an old one. A revision is never used twice for a name, even after a
-deletion, and only a new grant of the owner can add a keeper. So a former keeper cannot bring its old grant back.
+A *keeper* is a node that the owner has granted access to an entry. Clients verify signatures, and check that an entry's
+bytes agree with its record here. The ledger adds what a signature cannot show: that an entry is not a replay. A
+revision is never used twice for a name, even after a deletion, and only a new grant of the owner can add a keeper. So a
+former keeper cannot bring its old grant back.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from mesh.versioned import Codec, Limits
 PART = "vault"
 
 VAULT_LEVEL = 16
-"""The first feature level whose nodes know this part."""
+"""The first feature level that supports the vault."""
 
 ENTRIES_MAX = 16
 RECORD_BYTES_MAX = 36 << 10
-"""For the header, and for each entry."""
+"""The size limit of the vault's header, and of each entry."""
 
 VAULT = Codec(Limits(total_bytes_max=1 << 21))
 
@@ -97,7 +98,7 @@ def for_vault(change: ReplaceVault | PutEntry | DeleteEntry | RestoreVault) -> F
 
 
 class VaultState:
-    """The part's state at one index; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine for the encrypted credential vault; see `consensus.fsm.parts.Part`."""
 
     name = PART
 
@@ -118,11 +119,11 @@ class VaultState:
         return self._retired + 1
 
     def keepers_of(self, entry: VaultEntry) -> tuple[NodeId, ...]:
-        """Return the entry's keepers that are still members."""
+        """Return the nodes with access to a vault entry that are still trusted members."""
         return tuple(node_id for node_id in entry.keepers if _may_keep(self._facts().members.get(node_id)))
 
     def is_due_early(self, entry: VaultEntry) -> bool:
-        """Return whether a node that could read the entry's token has stopped being its keeper."""
+        """Return whether the entry's token needs early rotation, because a node that could read it has lost access."""
         return entry.exposed or self.keepers_of(entry) != entry.keepers
 
     def run(self, payload: bytes, context: Context) -> Result:

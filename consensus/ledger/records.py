@@ -1,7 +1,7 @@
-"""What the ledger holds, record by record. All frozen; a change is a new record under the same key.
+"""The record types of the cluster state. All are frozen; a change stores a new record under the same key.
 
-Times are whole milliseconds since the epoch by the *leader's* clock at the moment it took the proposal; they are
-shown to people and compared with expiries, and order nothing.
+Times are Unix milliseconds by the *leader's* clock when it accepted the proposal. They are used for display and expiry,
+never for ordering.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ UNTIL_RESTARTED = 2**53 - 1
 
 class MemberStatus(Enum):
     ACTIVE = "active"
-    DRAINING = "draining"  # a member in full, but nothing new is placed on it, and its apps and files move away
-    REMOVED = "removed"  # a tombstone: its key is refused for ever (attack 6)
+    DRAINING = "draining"  # still a member, but nothing new is placed on it, and its apps and files move away
+    REMOVED = "removed"  # a tombstone: its key can never rejoin
 
 
 @dataclass(frozen=True, slots=True)
 class BootMark:
-    """Which memory and which start of a node the ledger knows."""
+    """Identifies a node's Raft log store and one boot of that node."""
 
-    store_id: bytes  # 16 random bytes, born with the log
-    counter: int  # fsynced, plus one with every start
-    nonce: bytes  # 8 random bytes of this start
+    store_id: bytes  # 16 random bytes, created with the log
+    counter: int  # incremented and fsynced at every boot
+    nonce: bytes  # 8 random bytes per boot
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,14 +46,14 @@ class Member:
     zone: str
     provider: str
     labels: Labels
-    addresses: tuple[str, ...]  # host:port of the mesh listener as told at join; gossip knows better
+    addresses: tuple[str, ...]  # host:port of the mesh listener at join time; gossip has the current ones
     status: MemberStatus
     boot: BootMark
     joined_ms: int
     seen_alive: bool  # ever; one that never was is reaped after ten minutes, or an hour if it is hosted
     feature_level: int
     away_until_ms: int  # 0, or `UNTIL_RESTARTED` if `freecloud down` drained it
-    relearn: bool  # its log is new since it was last a voter: learner first, and its votes do not count
+    relearn: bool  # it lost its log: its votes do not count, and it must rejoin as a learner
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Invite:
     uses_max: int
     expires_ms: int
     issuer: NodeId
-    trusted: bool  # what a joiner becomes
+    trusted: bool  # whether nodes that join with it are trusted
     labels: Labels
     used_by: tuple[NodeId, ...]
     voided: bool
@@ -83,7 +83,7 @@ class Invite:
 
 @dataclass(frozen=True, slots=True)
 class KeyShare:
-    """One generation of a mesh key, sealed to one member (X25519 sealed box to its Ed25519 key)."""
+    """One generation of a mesh key, encrypted for one member (X25519 sealed box to its Ed25519 key)."""
 
     purpose: str  # "gossip" | "data"
     generation: int
@@ -121,7 +121,7 @@ class SecretRecord:
 
     @property
     def mark(self) -> bytes:
-        """Tells it from every other: no two sealings are alike."""
+        """A hash of the ciphertext. It identifies this version of the secret, because no two encryptions are equal."""
         return hashlib.blake2b(self.ciphertext, digest_size=16).digest()
 
 
@@ -136,7 +136,7 @@ class Release:
     manifest: bytes  # scheduler.manifest's own encoding; opaque here
     manifest_text: str  # as the user wrote it
     created_ms: int
-    holders: tuple[NodeId, ...]  # who had the bundle when this was proposed
+    holders: tuple[NodeId, ...]  # the nodes that had the bundle when this was proposed
 
 
 class ReleaseState(Enum):
@@ -159,7 +159,7 @@ class App:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """One replica of one release on one node. Its `index` fences what acts in its name."""
+    """One replica of one release on one node. `index` is the fencing token for actions on that replica."""
 
     replica_id: str  # "web-7"
     app: str
@@ -172,7 +172,7 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Out:
-    """A node that was down too long: its replicas belong elsewhere until it is back (DESIGN idea 1)."""
+    """Marks a node that was down too long. Its app replicas are placed elsewhere until it is back."""
 
     node_id: NodeId
     since_ms: int
@@ -181,28 +181,28 @@ class Out:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """A node whose log was begun anew: what it was assigned before, another machine may run from a copy of its home."""
+    """Records that a node's Raft log was reset. A clone of the node may still be running its earlier assignments."""
 
     node_id: NodeId
-    index: int  # of the entry that made its present log known
+    index: int  # of the entry that registered the new log
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """One proposer's last answered request, so that a retry is answered and never run twice."""
+    """A proposer's last applied request and its result, so that a retry is answered without running twice."""
 
-    session_id: bytes  # index and term of the OpenSession that made it, 8 bytes each: never given twice
+    session_id: bytes  # index and term of its `OpenSession`, 8 bytes each; never reused
     node_id: NodeId
     sequence: int  # of the last applied proposal; 0: none yet
     result: bytes  # its encoded result; b"" for none
-    last_index: int  # ledger index of its last use; the oldest goes when there are too many
+    last_index: int  # log index of its last use, for LRU eviction
 
 
 @dataclass(frozen=True, slots=True)
 class MeshRecord:
-    """The mesh itself."""
+    """The mesh's id, recovery epoch and feature level."""
 
     mesh_id: MeshId
-    epoch: int  # raised by `freecloud recover` alone
+    epoch: int  # changed only by `freecloud recover`
     feature_level: int
     created_ms: int

@@ -1,10 +1,9 @@
-"""`freecloud recover`: going on without a lost majority, by an operator's decision alone.
+"""`freecloud recover`: operator-triggered recovery of the cluster state after its quorum is lost.
 
-Every survivor says how far its log reaches. They note that an epoch is about to be
-opened, so that its number is never used again. The one with the best log opens it: it writes, with itself as
-the only voter, a configuration behind everything that it has, in a term that no replica of the old epoch can ever
-reach. What any survivor holds was in that log, so nothing acknowledged that a survivor holds is lost. Messages carry
-the epoch: who returns from the old one is told so, gives up its tail and learns.
+Every survivor reports its log position and reserves the new epoch's number, so that the number is never reused. The
+survivor with the best log then appends a configuration with itself as the only voter, in a term that no replica of the
+old epoch can reach. That log includes every acknowledged entry that any survivor holds. Messages carry the epoch, so a
+node that returns from the old one gives up its conflicting tail and catches up.
 """
 
 from __future__ import annotations
@@ -29,22 +28,22 @@ ASK_S = 3.0
 @LEDGER.message("recover.position-request")
 @dataclass(frozen=True, slots=True)
 class PositionRequest:
-    """How far does your log reach?"""
+    """Requests a node's last log position, for choosing the node to recover from."""
 
 
 @LEDGER.message("recover.position", version=2, upgrades={1: lambda fields: [*fields, True]})
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A member's log; the best one is that of the latest term, then of the highest index.
+    """A reachable member's log position. The best log has the latest term, then the highest index.
 
-    But whoever was still to fetch the file of a part comes last: what it wanted is nowhere else, or it would have it.
+    A node that still lacks a state file ranks last: no peer has that data, or it would have fetched it.
     """
 
     node_id: NodeId
     epoch: int
     term: int  # of its last entry
     index: int
-    leader: NodeId | None  # whom it hears; someone who hears one needs no recovery
+    leader: NodeId | None  # the leader that it hears; if there is one, no recovery is needed
     is_complete: bool
 
     @property
@@ -55,7 +54,7 @@ class Survivor:
 @LEDGER.message("recover.announcement")
 @dataclass(frozen=True, slots=True)
 class Announcement:
-    """Somebody is about to open an epoch of this number."""
+    """Asks a survivor to durably reserve an epoch number for a recovery."""
 
     number: int
 
@@ -63,13 +62,13 @@ class Announcement:
 @LEDGER.message("recover.announced")
 @dataclass(frozen=True, slots=True)
 class Announced:
-    before: int  # the highest number that this survivor had heard of
+    before: int  # the highest epoch number that this survivor had already reserved
 
 
 @LEDGER.message("recover.open")
 @dataclass(frozen=True, slots=True)
 class OpenRequest:
-    epoch: int  # the number that follows on the survivor's
+    epoch: int  # the epoch number after the survivor's current one
 
 
 @LEDGER.message("recover.opened")
@@ -88,16 +87,16 @@ OPEN = Method("ledger.open-epoch", OpenRequest, Opened, LEDGER, Role.TRUSTED, La
 
 
 class Recovery:
-    """Looks at the survivors and has the best one go on.
+    """Recovers the cluster state from quorum loss, by making the survivor with the best log open a new epoch.
 
     Args:
         me: This node.
-        group: The ledger's.
-        peers: How survivors are asked.
-        server: Where the methods are registered.
-        doubt: Ends when an epoch is opened from here: that is the owner's word for this memory.
-        sources: The other trusted members, reachable or not.
-        wake: Has the host look at the group.
+        group: The cluster-state group.
+        peers: Sends requests to the survivors.
+        server: Where the RPC methods are registered.
+        doubt: Cleared when this node opens an epoch, because the operator has then accepted its state.
+        sources: Returns the other trusted members, reachable or not.
+        wake: Makes the host process the group's output.
     """
 
     def __init__(
@@ -117,20 +116,20 @@ class Recovery:
         self._peers = peers
         self._sources = sources
         self._wake = wake
-        self._moved: trio.Event | None = None  # somebody waits for a number to be durable here
+        self._moved: trio.Event | None = None  # exists while a request waits for a reservation to be durable
         server.register(POSITION, self._serve_position)
         server.register(ANNOUNCE, self._serve_announcement)
         server.register(OPEN, self._serve_open)
 
     async def survivors(self, *, deadline: float) -> tuple[Survivor, ...]:
-        """Everyone who answers, this node included, the best log first."""
+        """Return the log positions of all nodes that respond, including this one, best first."""
         found = [self._position()]
 
         async def ask(node_id: NodeId) -> None:
             try:
                 found.append(await self._peers.call(node_id, POSITION, PositionRequest(), deadline=until))
             except FreecloudError:
-                return  # not a survivor, as far as can be seen from here
+                return  # unreachable, so not counted as a survivor
 
         until = min(deadline, trio.current_time() + ASK_S)
         async with trio.open_nursery() as nursery:
@@ -139,17 +138,17 @@ class Recovery:
         return tuple(sorted(found, key=lambda survivor: survivor.rank, reverse=True))
 
     def take_output(self) -> None:
-        """The group has done something: what is waited for may be durable."""
+        """Wake the requests that wait for an epoch reservation to be durable; called after each group output."""
         if self._moved is not None:
             self._moved.set()
             self._moved = None
 
     async def open_epoch(self, number: int, *, deadline: float) -> tuple[NodeId, int]:
-        """Have the best survivor open the epoch after its own, which has this number; returns who, and the epoch.
+        """Make the best survivor open its next epoch, `number`. Return that node and the epoch's id.
 
         Raises:
-            RefusedError: A survivor hears a leader: nothing is lost.
-            ConflictError: The survivors are in another epoch than the one before.
+            RefusedError: A survivor hears a leader, so no recovery is needed.
+            ConflictError: `number` does not follow the survivors' epoch.
         """
         survivors = await self.survivors(deadline=deadline)
         best = survivors[0]
@@ -168,14 +167,14 @@ class Recovery:
         return best.node_id, opened.epoch
 
     async def _announce(self, number: int, survivors: Sequence[Survivor], deadline: float) -> None:
-        """Have every survivor note this number, or the first one above it that nobody has heard of."""
+        """Reserve an epoch number on every survivor: `number`, or a higher one if it was reserved before."""
         while True:
             heard = 0
             for survivor in survivors:
                 try:
                     answer = await self._peers.call(survivor.node_id, ANNOUNCE, Announcement(number), deadline=deadline)
                 except FreecloudError:
-                    continue  # it is none any more; or an older program, which notes nothing
+                    continue  # now unreachable, or an older version without reservations
                 heard = max(heard, answer.before)
             if heard < number:
                 return

@@ -1,4 +1,4 @@
-"""A request runs at most once: its session remembers the last sequence and its result (thesis §6.3)."""
+"""Proposal deduplication: a session stores its last sequence number and result (Raft thesis §6.3)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesh.errors import Kind
 
 
 def open_in(sessions: dict[bytes, Session], context: Context, *, most: int, most_of_one: int | None) -> str:
-    """Open one, and return its id in hex. Of too many, the proposer's or all, the one unused the longest makes room."""
+    """Open a session and return its id in hex. At the total or per-proposer limit, evict the least recently used."""
     crowded = list(sessions.values())
     own = [session for session in crowded if session.node_id == context.proposer]
     if most_of_one is not None and len(own) >= most_of_one:
@@ -25,7 +25,7 @@ def open_in(sessions: dict[bytes, Session], context: Context, *, most: int, most
 
 
 def answer_without_running(sessions: Mapping[bytes, Session], proposal: Proposal) -> bytes | None:
-    """The encoded result of a request that has run, or may not; None: it is the next one of its session."""
+    """Return the stored result of a duplicate request, a refusal for an invalid one, or None if it should run."""
     session = sessions.get(proposal.session_id)
     if session is None or session.node_id != proposal.proposer:
         return _out_of_session("unknown", "the ledger does not know this session (any more)")
@@ -38,7 +38,7 @@ def answer_without_running(sessions: Mapping[bytes, Session], proposal: Proposal
 
 
 def remember(sessions: dict[bytes, Session], proposal: Proposal, result: bytes, index: int) -> None:
-    """The request has run, at this index."""
+    """Store a request's sequence number and result in its session."""
     session_id = proposal.session_id
     if session_id in sessions:  # not if the entry removed its own proposer
         sessions[session_id] = Session(session_id, proposal.proposer, proposal.sequence, result, index)

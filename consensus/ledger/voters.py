@@ -1,8 +1,8 @@
-"""Who should vote on the ledger: how many, who, and the one next step towards it.
+"""Chooses the voters of the cluster-state group, and the next membership change towards them.
 
-At most five voters (1, 2, 3, 5); eligible are trusted members with a durable disk that neither are metered nor sleep.
-A majority never stands in one zone if that can be avoided. A voter that was down for ten seconds is replaced, if
-somebody can take its place: to drop it alone would make no decision easier.
+There are 1, 2, 3 or 5 voters, chosen from trusted members that have a durable disk and are neither metered nor
+sleeping. No zone holds a majority if that can be avoided. A voter that is down for ten seconds is replaced, but only if
+another node can take over, because merely dropping it would not make a quorum easier to reach.
 
 A voter that is stopped with `freecloud down` keeps its vote if fewer than three voters would remain. Otherwise a mesh
 that is shut down node by node would end with one voter, and could not restart without that machine.
@@ -28,7 +28,7 @@ STOPS_LEVEL = 21
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A member as the leader sees it now."""
+    """A potential voter, with its liveness and replication progress as the leader sees them."""
 
     member: Member
     alive: bool
@@ -46,7 +46,7 @@ class VoterStep:
 
 
 def voter_count(eligible: int) -> int:
-    """How many voters a mesh with so many eligible members has."""
+    """Return how many voters a mesh with this many eligible members should have."""
     if eligible >= 5:
         return 5
     return 3 if eligible >= 3 else eligible
@@ -55,10 +55,10 @@ def voter_count(eligible: int) -> int:
 def next_step(
     me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId], learners: frozenset[NodeId]
 ) -> VoterStep | None:
-    """One change of the configuration, or None when it is as it should be.
+    """Return the next membership change, or None if none is needed or possible now.
 
-    A newcomer is made a learner first and a voter once it caught up. No step is proposed whose voters would not have
-    a living majority.
+    A new node becomes a learner first, and a voter once it has caught up. No change leaves the voters without a live
+    majority.
     """
     wanted = _wanted(me, candidates, voters)
     gone = [voter for voter in voters if _must_leave(candidates.get(voter))]
@@ -75,7 +75,7 @@ def next_step(
     if len(new_voters) < len(voters) and not gone and len(wanted) >= len(voters):
         return None  # the newcomers have not caught up yet; the old ones stay until then
     if me not in new_voters and new_voters - voters:
-        new_voters |= {me}  # who leads cannot leave the voters, but must not keep others out: it may be the only one
+        new_voters |= {me}  # the leader cannot remove itself, but must still add others: it may be the only voter
     if not new_voters or (new_voters == voters and not stale):
         return None
     if not _lives(new_voters, candidates) or me not in new_voters:
@@ -89,7 +89,7 @@ def next_step(
 
 
 def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozenset[NodeId]) -> frozenset[NodeId]:
-    """The voters that the mesh should have, as few changes from today's as possible."""
+    """Return the desired voters, with as few changes from the current ones as possible."""
     eligible = {node: one for node, one in candidates.items() if is_eligible(one.member)}
     count = voter_count(len(eligible))
     kept = [node for node in voters if node in eligible]
@@ -108,7 +108,7 @@ def _wanted(me: NodeId, candidates: Mapping[NodeId, Candidate], voters: frozense
 def _spread(
     me: NodeId, kept: list[NodeId], spare: list[NodeId], eligible: Mapping[NodeId, Candidate], count: int
 ) -> list[NodeId]:
-    """`count` voters: the kept ones, filled up from the zones that have the fewest."""
+    """Return `count` voters: those in `kept`, then spare nodes from the zones with the fewest voters."""
     chosen = sorted(kept, key=lambda node: (node != me, not eligible[node].alive, node))[:count]
     left = sorted(node for node in spare if node not in chosen)
     while len(chosen) < count and left:
@@ -122,7 +122,7 @@ def _spread(
 def _without_zone_majority(
     me: NodeId, chosen: list[NodeId], spare: list[NodeId], eligible: Mapping[NodeId, Candidate]
 ) -> list[NodeId]:
-    """Swap one voter out of a zone that holds a majority, if another zone has somebody to give."""
+    """Swap one voter out of a zone that holds a majority, if another zone has a spare node."""
     zones = Counter(eligible[node].member.zone for node in chosen)
     crowded = [zone for zone, number in zones.items() if zone and number > len(chosen) // 2]
     if not crowded or len(chosen) < 3:
@@ -136,7 +136,7 @@ def _without_zone_majority(
 
 
 def is_eligible(member: Member) -> bool:
-    """Whether it may be made a voter, of the ledger or of another group."""
+    """Return whether a member may be made a voter of any Raft group."""
     return (
         member.status is MemberStatus.ACTIVE
         and member.trusted
@@ -152,15 +152,15 @@ def is_stopping(member: Member) -> bool:
 
 
 def may_keep_vote(member: Member) -> bool:
-    """Check whether a stopping member stays a voter where it is one and fewer than `VOTERS_KEPT` would remain."""
+    """Return whether a member is stopping but may stay a voter when fewer than `VOTERS_KEPT` would remain."""
     return is_stopping(member) and member.trusted and member.may_vote and not member.relearn
 
 
 def _must_leave(one: Candidate | None) -> bool:
-    """A voter that cannot stay one until somebody takes its place: removed, no longer trusted, or with a lost log.
+    """Return whether a voter must go even without a replacement: it was removed, is untrusted or lost its log.
 
-    Being down is no such reason, and neither are draining or the loss of the right to vote: with one voter fewer the
-    next lost disk would take the majority along.
+    A voter that is down, draining or no longer allowed to vote waits for a replacement, because with one voter fewer
+    the next lost disk could destroy the quorum.
     """
     return one is None or not one.member.trusted or one.member.relearn
 
@@ -171,10 +171,10 @@ def _lives(voters: frozenset[NodeId], candidates: Mapping[NodeId, Candidate]) ->
 
 
 def _told(candidates: Mapping[NodeId, Candidate], changes: Mapping[str, frozenset[NodeId]]) -> str:
-    """What happens to whom, for a person: "votes now: b, c; votes no more: a"."""
+    """Describe a membership change for users, such as "added as voter: b, c; removed as voter: a"."""
     return "; ".join(f"{what}: {_names(candidates, nodes)}" for what, nodes in changes.items() if nodes)
 
 
 def _names(candidates: Mapping[NodeId, Candidate], nodes: frozenset[NodeId]) -> str:
-    """A member that was removed is no candidate, and has its id alone."""
+    """Return the nodes' names, separated by commas. A removed member is shown by its id."""
     return ", ".join(sorted(candidates[node].member.name if node in candidates else node for node in nodes))

@@ -1,7 +1,7 @@
-"""Who is told that the ledger changed: each at its own pace, none of them ever in the way of applying.
+"""Rate-limited notifications of cluster state changes. A slow watcher never blocks applying.
 
-Everyone who is told looks at the whole state anew, which takes a dozen tasks a millisecond together. Under a load of
-writes that would be much of a node's work: a burst is told as it comes, what follows on it four times a second.
+Each notification makes about a dozen tasks reread the state, which takes a millisecond in total. Under write load that
+would be much of a node's work, so after an initial burst they are notified only four times per second.
 """
 
 from __future__ import annotations
@@ -15,41 +15,41 @@ from mesh.dataclass import dataclass
 
 TELL_EVERY_S = 0.25
 BURST = 40
-"""A deploy or a join is a few changes; they are to be acted on at once."""
+"""Changes notified before rate limiting starts, so that a deploy or a join is acted on immediately."""
 
 CHARGED_MAX = 8
-"""Of the changes that are told together: a node that has just caught up has most of its burst left."""
+"""The most changes that one notification counts against the burst, so that catching up does not exhaust it."""
 
 APART_S = 0.01
-"""Changes that come quicker than this are told together: the tasks would do nothing but look."""
+"""Minimum interval between notifications. Faster changes are coalesced, or watchers would do nothing else."""
 
 
 class Pace:
-    """How often something is done: a burst at once, then one at a time (the generic cell rate algorithm, GCRA)."""
+    """A rate limiter that allows a burst and then a steady rate (the generic cell rate algorithm, GCRA)."""
 
     def __init__(self) -> None:
         self._used_until = self._done_at = 0.0
 
     def next_at(self) -> float:
-        """When it may be done next."""
+        """Return the earliest time for the next notification."""
         return max(self._used_until - BURST * TELL_EVERY_S, self._done_at + APART_S)
 
     def note(self, now: float, changes: int) -> None:
-        """It is done now, for so many. They leave no debt beyond one turn: that would grow without a bound."""
+        """Charge a notification that covers `changes` changes. The resulting delay is capped at one interval."""
         used_until = max(self._used_until, now) + min(max(1, changes), CHARGED_MAX) * TELL_EVERY_S
         self._used_until, self._done_at = min(used_until, now + (BURST + 1) * TELL_EVERY_S), now
 
 
 @dataclass(frozen=True, slots=True)
 class LedgerChanged:
-    """Something was applied, up to this index at least, or the leader changed."""
+    """Notifies a watcher that entries were applied up to at least `index`, or that the leader changed."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Watcher:
-    """A channel that holds the newest item: an unread one gives way to it."""
+    """A one-item channel in which a new notification replaces an unread one."""
 
     sender: trio.MemorySendChannel[LedgerChanged]
     receiver: trio.MemoryReceiveChannel[LedgerChanged]
@@ -61,14 +61,14 @@ class _Watcher:
 
 
 class Watchers:
-    """All channels that are open now."""
+    """The open subscriptions to cluster state changes."""
 
     def __init__(self) -> None:
         self._open: list[_Watcher] = []
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[LedgerChanged]]:
-        """A channel with the newest change that was not read yet."""
+        """Yield a channel that holds the newest unread change."""
         sender, receiver = trio.open_memory_channel[LedgerChanged](1)
         watcher = _Watcher(sender, receiver)
         self._open.append(watcher)

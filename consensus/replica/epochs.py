@@ -1,4 +1,4 @@
-"""How a group's history begins: at its founder, and again at the best survivor of a lost majority."""
+"""Epochs of a Raft group: the first starts when the group is founded, and each recovery from quorum loss adds one."""
 
 from __future__ import annotations
 
@@ -12,48 +12,47 @@ from mesh.names import NodeId
 LEDGER_GROUP = 0
 
 EPOCH_TERM_BITS = 32
-"""Terms of one epoch; at an election a second they last for a century."""
+"""Low bits of a term that count elections within an epoch; at one election per second they last a century."""
 
 EPOCH_MARK_BITS = 20
-"""Chance in an epoch that was opened by a recovery: on two sides of a cut two people may open the same number."""
+"""Random bits in a recovered epoch's id, because both sides of a partition may recover to the same epoch number."""
 
 
 def new_epoch(number: int, chance: random.Random) -> int:
-    """An epoch of this number that is no other one's of the same number; of two such the greater one stands."""
+    """Return an epoch id made of `number` and random bits. Of two ids with the same number, the greater wins."""
     return number << EPOCH_MARK_BITS | chance.getrandbits(EPOCH_MARK_BITS)
 
 
 def epoch_number(epoch: int) -> int:
-    """An epoch as people count it. The first one, and those of before there were marks, are their number."""
+    """Return the user-facing number of an epoch id. The first epoch and legacy ids have no random bits to strip."""
     return epoch >> EPOCH_MARK_BITS or epoch
 
 
 def term_in_epoch(term: int) -> int:
-    """A term as people count it: from the beginning of its epoch."""
+    """Return the user-facing term, counted from the start of its epoch."""
     return term & ((1 << EPOCH_TERM_BITS) - 1)
 
 
 def founding_write(node_id: NodeId, *, group: int = LEDGER_GROUP) -> GroupWrite:
-    """What the founder of a group writes into its empty log: a configuration with itself as the only voter."""
+    """Return the first log write of a new group: a configuration with the founder as the only voter."""
     entry = LogEntry(1, 1, EntryKind.CONFIG, RAFT.encode(configuration_of(frozenset({node_id}))))
     return GroupWrite(group, hard_state=HardState(1, None), entries=(entry,), epoch=1)
 
 
 def opening_term(epoch: int) -> int:
-    """The first term of an epoch; no election of those before can get there."""
+    """Return the first term of an epoch, which elections in earlier epochs cannot reach."""
     return epoch << EPOCH_TERM_BITS
 
 
 def epoch_of(term: int) -> int:
-    """The epoch in which this term was."""
+    """Return the epoch that a term belongs to."""
     return term >> EPOCH_TERM_BITS or 1
 
 
 def recovering_write(node_id: NodeId, epoch: int, last_index: int, *, group: int = LEDGER_GROUP) -> GroupWrite:
-    """What the best survivor of a lost majority writes behind its log.
+    """Return the log write that recovers from quorum loss: it opens `epoch` with this node as the only voter.
 
-    Its terms begin where no election of the epochs before can get: an entry of the old epoch must never be taken for
-    one of the new because index and term are equal.
+    The new terms start beyond the reach of earlier epochs, so an old and a new entry never share an index and term.
     """
     term = opening_term(epoch)
     members = configuration_of(frozenset({node_id}))
@@ -62,7 +61,7 @@ def recovering_write(node_id: NodeId, epoch: int, last_index: int, *, group: int
 
 
 def recovered_or_founded(log: LogStore, founder: NodeId | None) -> Recovered:
-    """What the log holds of the ledger; an empty one is begun by who makes the mesh, if `founder` does."""
+    """Return the stored log of the cluster-state group. If it is empty and `founder` is given, bootstrap it first."""
     if founder is None or not log.is_empty:
         return log.recovered(LEDGER_GROUP)
     founding = founding_write(founder)

@@ -1,9 +1,10 @@
-"""One group on one node: its log, its state machine, and how it takes part.
+"""One Raft group on one node: its log, its state machine, and its mode (replica or observer).
 
-A machine: the trio host and the simulator both drive it, and do for it what `GroupOutput` lists. In mode *replica*
-(`group_replica`) a Raft replica decides; in mode *observer* (`group_observer`) the committed log is copied from peers.
-Both write the same log on the disk: a new voter brings what it copied, and a former one goes on copying behind it.
-All is volatile here but hard state, log and snapshots, which a `Group` is made from.
+`Group` does no I/O: the trio host or the simulator drives it and performs the effects in `GroupOutput`. A *replica*
+(`consensus.replica.group_replica`) runs Raft; an *observer* (`consensus.replica.group_observer`) pulls the committed
+log from peers. Both modes write the same log on disk, so a node keeps its entries when its mode changes.
+
+Only the hard state, the log and the snapshots are durable. A `Group` is rebuilt from them at startup.
 """
 
 from __future__ import annotations
@@ -46,22 +47,22 @@ from mesh.names import MeshId, NodeId
 
 
 class Group:
-    """A group's replica or observer.
+    """This node's copy of a Raft group, running as either a replica or an observer.
 
     Args:
-        config: Its constants.
-        me: This node's memory and start.
-        group: Its number.
-        mesh_id: Whose it is; peers of another mesh are not answered.
-        recovered: What the log store had of it.
-        snapshot: What the snapshot store had of it: the newest readable one.
-        machine: What is agreed is applied to it; empty, but for what it keeps in files of its own.
-        facts: What a state machine says of a node's memory; asked after each apply.
+        config: The group's settings.
+        me: Identifies this node's Raft state and current boot.
+        group: The group number.
+        mesh_id: Requests from any other mesh are refused.
+        recovered: The group's state as read from the log store.
+        snapshot: The newest readable snapshot.
+        machine: Applies committed entries. It must be empty, apart from state in its own files.
+        facts: Looks up a node's registered Raft state in the state machine; consulted after each apply.
         rng: For election timeouts and jitter.
-        now: The time.
+        now: The current time.
 
     Raises:
-        DamagedError: Snapshot and log do not fit together.
+        DamagedError: The snapshot and the log do not match.
     """
 
     def __init__(
@@ -92,15 +93,15 @@ class Group:
         self._rng = rng
         self._replica: Replica | None = None
         self._observer = Observer(self._core, rng)
-        self._left_behind_at = -1  # where a replica stood when it heard that the group went on without it; else -1
-        self._lost_since = ASLEEP  # when the replica began to ask its peers, for want of a leader
-        self._newest_epoch = 0  # that was heard of
+        self._left_behind_at = -1  # the applied index when the replica learned that it was left behind; else -1
+        self._lost_since = ASLEEP  # when the replica, hearing no leader, started polling its peers
+        self._newest_epoch = 0  # the newest epoch seen in any message
         self._choose_mode()
 
     # --- time -------------------------------------------------------------------------------------------------
 
     def next_deadline(self) -> float:
-        """When to `tick`; the time that was, if something is due at once."""
+        """Return when `tick` is next due; the time may already have passed."""
         others = self._other_deadline()
         return others if self._replica is None else min(others, self._lost_at(), self._replica.raft.next_deadline())
 
@@ -109,13 +110,13 @@ class Group:
         return min(self._observer.puller.next_deadline(), core.log.note_at, core.outgoing.drop_at, core.retry_at)
 
     def beat(self, now: float) -> Beat | None:
-        """See `Raft.beat`."""
+        """Return the idle heartbeat to send, if nothing else is due; see `Raft.beat`."""
         if self._replica is None or self._other_deadline() <= now:
             return None
         return self._replica.beat(now)
 
     def tick(self, now: float) -> None:
-        """Note the time; fire what is due."""
+        """Advance the clock and fire the timers that are due."""
         core = self._core
         core.now = now
         if self._replica is not None:
@@ -137,17 +138,17 @@ class Group:
     # --- requests ---------------------------------------------------------------------------------------------
 
     def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
-        """Have these applied in order; `Settled` tells the end of each by its token. Returns why some weren't taken."""
+        """Propose payloads in order, and return the refusals by token. `Settled` later reports the other outcomes."""
         self._core.now = now
         return self._replica.propose(proposals) if self._replica else dict.fromkeys(proposals, self._not_leader())
 
     def tell_soon(self, node_id: NodeId | None) -> None:
-        """See `Raft.tell_soon`."""
+        """Have the leader send its commit index to a waiting node without delay; see `Raft.tell_soon`."""
         if self._replica is not None:
             self._replica.raft.tell_soon(node_id)
 
     def read(self, now: float, token: int) -> None:
-        """Ask for a linearizable read; `ReadReady` or `ReadRefused` with this token answers."""
+        """Request a linearizable read. The outcome is a `ReadReady` or `ReadRefused` with the same token."""
         self._core.now = now
         if self._replica is None:
             self._core.reads.append(ReadRefused(token, "this node is an observer"))
@@ -155,17 +156,17 @@ class Group:
             self._replica.read(token)
 
     def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """Make these the voters and learners; see `Raft.change_membership`."""
+        """Start a membership change to the given voters and learners; see `Raft.change_membership`."""
         self._core.now = now
         return self._replica.raft.change_membership(now, voters, learners) if self._replica else self._not_leader()
 
     def transfer(self, now: float) -> NodeId | Refusal:
-        """Hand leadership to the voter that will win; returns which one."""
+        """Transfer leadership to the voter best placed to win the election, and return its id."""
         self._core.now = now
         return self._not_leader() if self._replica is None else self._replica.raft.transfer(now)
 
     def step_down(self, now: float, why: str) -> None:
-        """Stop leading, in favour of the voter that will win; a slow loop asks for it."""
+        """Step down in favour of the voter best placed to win. Called when the event loop has stalled."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.step_down(now, why)
@@ -176,22 +177,22 @@ class Group:
         return bool(self._core.no_room)
 
     def set_read_only(self, now: float, why: str) -> None:
-        """Refuse proposals from now on, and hand over; "" ends it. A full disk says so again and again."""
+        """Refuse proposals and give up leadership; an empty `why` ends this. Called repeatedly on a full disk."""
         self._core.now = now
         self._core.read_only = why
         if self._replica is not None:
             self._replica.check_room()
 
     def shed(self, index: int) -> None:
-        """See `GroupCore.shed_to`."""
+        """Request early compaction of the log up to `index`; see `GroupCore.shed_to`."""
         self._core.shed_to = index
 
     def announce(self, number: int) -> int:
-        """See `GroupLog.announce`."""
+        """Reserve an epoch number for a recovery, and return the highest one reserved before."""
         return self._core.log.announce(number)
 
     def recover(self, now: float, number: int) -> int | Refusal:
-        """Open the epoch after this node's, with it as the only voter; an operator's decision alone."""
+        """Open the next epoch with this node as the only voter. Only an operator may trigger this."""
         core = self._core
         core.now = now
         if number != epoch_number(core.log.epoch) + 1:
@@ -205,10 +206,10 @@ class Group:
     def _not_leader(self) -> NotLeader:
         return NotLeader(self._core.leader, "this node is an observer")
 
-    # --- what the network brings ------------------------------------------------------------------------------
+    # --- network input ------------------------------------------------------------------------------------------
 
     def receive(self, now: float, envelope: Envelope) -> bool:
-        """Take a Raft message; returns whether there may be something to do now (see `Raft.receive`)."""
+        """Process a Raft message, and return whether there may be new output (see `Raft.receive`)."""
         self._core.now = now
         if self._replica is None:
             if not self._observer.is_called_by(envelope):
@@ -218,78 +219,78 @@ class Group:
         return self._replica.receive(envelope)
 
     def resume(self, now: float) -> None:
-        """What the state machine lacked is there: see `StateMachine.is_complete`."""
+        """Resume Raft after the state machine's missing files have arrived; see `StateMachine.is_complete`."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.hold(now, is_held=False)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        """The link to this node was closed by its machine's kernel: its process is gone."""
+        """Record that a peer's kernel closed the link, which means that the peer's process has exited."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.peer_link_closed(now, node_id)
 
     def set_round_trip(self, round_trip_s: float) -> None:
-        """The measured round trip to the farthest voter."""
+        """Set the measured round-trip time to the farthest voter."""
         if self._replica is not None:
             self._replica.raft.set_round_trip(round_trip_s)
 
     def set_sources(self, now: float, sources: Sequence[NodeId]) -> None:
-        """The trusted peers that could be asked for the committed log now."""
+        """Set the trusted peers from which the committed log can currently be pulled."""
         self._core.now = now
         self._observer.puller.set_sources(sources, now)
 
     def catch_up(self, now: float) -> None:
-        """There is a sign that this copy is behind: ask a peer now."""
+        """Pull from a peer immediately, because this node appears to be behind."""
         self._core.now = now
         if not self._core.is_leader:
             self._observer.puller.start(now, patient=self._replica is None)
             self._observer.puller.hurry(now)
 
     def set_mesh(self, mesh_id: MeshId) -> None:
-        """The state names its mesh."""
+        """Set the mesh id, once the applied state contains it."""
         self._core.mesh_id = self._observer.puller.mesh_id = mesh_id
 
     def pull_answered(self, now: float, number: int, answer: PullAnswer | Piece) -> None:
-        """A peer answered `GroupOutput.pull`."""
+        """Handle a peer's response to the pull request in `GroupOutput.pull`."""
         self._core.now = now
         is_news = self._observer.answered(number, answer, observing=self._replica is None)
         if is_news and isinstance(answer, PullAnswer):
-            # The group went on without this replica; only an observer can take over what was agreed meanwhile.
+            # The group committed entries without this replica, and only an observer can accept pulled entries.
             self._become_observer()
             self._left_behind_at = self._core.machine.applied
             self._observer.take(answer)
 
     def pull_failed(self, now: float, number: int, code: str) -> None:
-        """It did not answer, or refused with this code."""
+        """Handle a pull request that timed out or was refused with error `code`."""
         self._core.now = now
         self._observer.failed(number, code)
         self._left_behind_at = -1
 
-    # --- what others ask --------------------------------------------------------------------------------------
+    # --- serving peers ------------------------------------------------------------------------------------------
 
     def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
-        """Committed entries for a peer that copies the log; RefusedError if it is of another mesh or history."""
+        """Return committed entries to a pulling peer. Raises RefusedError if its mesh or log history differs."""
         self._core.now = now
         return self._core.serve_pull(request, leader=self.leader)
 
     def serve_piece(self, now: float, request: PieceRequest) -> Piece:
-        """Bytes of a snapshot for a peer that is too far behind for entries."""
+        """Return a snapshot chunk to a peer that is too far behind to catch up from the log."""
         self._core.now = now
         return self._core.serve_piece(request)
 
-    # --- what the disk has done -------------------------------------------------------------------------------
+    # --- disk completions ---------------------------------------------------------------------------------------
 
     def take_acknowledgements(self) -> Sequence[Outgoing]:
-        """The write that was taken last is durable: what may be said now. Then `written`, which looks at all else."""
-        # What was to be said in an earlier term goes unsaid: nobody there is listening any more.
+        """Return the messages that waited for the last log write to become durable. Call `written` afterwards."""
+        # Drop messages of earlier terms, which their recipients no longer wait for.
         if not (waiting := self._core.log.take_waiting()):
             return ()
         term = self._core.log.hard_state.term if self._replica is None else self._replica.raft.term
         return [outgoing for outgoing in waiting if outgoing.envelope.term >= term]
 
     def written(self, now: float) -> bool:
-        """The write that was taken last is durable; returns whether there may be something to do now."""
+        """Record that the last log write is durable, and return whether there may be new output."""
         core = self._core
         core.now = now
         done = core.log.written()
@@ -297,13 +298,13 @@ class Group:
         return is_news or core.log.is_writing or bool(core.send) or not core.is_leader
 
     def disk_failed(self, now: float) -> None:
-        """A durable write failed: this replica says nothing any more; the process ends."""
+        """Silence this replica after a failed durable write; the process is about to exit."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.disk_failed(now)
 
     def snapshot_saved(self, now: float, meta: SnapshotMeta) -> None:
-        """The snapshot that was taken last is durable."""
+        """Record that the snapshot last handed to the driver is durable."""
         core = self._core
         core.now = now
         if (save := core.log.saved(meta)) is None:
@@ -315,16 +316,16 @@ class Group:
             self._observer.snapshot_saved(meta, is_install=save.is_install)
 
     def snapshot_not_saved(self, now: float, meta: SnapshotMeta) -> None:
-        """The disk was full: nothing changed."""
+        """Record that the snapshot could not be saved because the disk is full."""
         self._core.now = now
         if self._core.log.not_saved(meta, now) and self._replica is not None:
             self._replica.install_failed(meta)
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- inspection ---------------------------------------------------------------------------------------------
 
     @property
     def machine(self) -> StateMachine:
-        """The state machine; to be read only."""
+        """The state machine. Callers must not modify it."""
         return self._core.machine
 
     @property
@@ -333,41 +334,41 @@ class Group:
 
     @property
     def is_leader(self) -> bool:
-        """Leads, and its own no-op is committed."""
+        """Whether this node leads and has committed its term's no-op entry."""
         return self._core.is_leader
 
     @property
     def leader(self) -> NodeId | None:
-        """Whom this node takes for the leader: by itself, or on hearsay, which does not last for ever."""
+        """The current leader, as known directly or from a peer's recent report."""
         return self._core.known_leader(observing=self._replica is None)
 
     @property
     def newest_until(self) -> float:
-        """See `Raft.newest_until`."""
+        """The time until which the leader lease allows local reads; see `Raft.newest_until`."""
         return -inf if self._replica is None else self._replica.raft.newest_until
 
     @property
     def is_hearsay(self) -> bool:
-        """A replica that knows its leader through others alone."""
+        """Whether this replica knows its leader only indirectly, from peers' reports."""
         return self._replica is not None and self._core.leader is None and self.leader is not None
 
     @property
     def asks_in_vain(self) -> bool:
-        """Whether none of its sources is of use: they do not answer, or are out of touch themselves."""
+        """Whether every pull source is either unreachable or has itself lost contact with the leader."""
         return self._observer.puller.in_vain
 
     @property
     def configuration(self) -> Configuration:
-        """The newest one in the log, committed or not."""
+        """The newest membership configuration in the log, committed or not."""
         return self._core.log.mirror.acting if self._replica is None else self._replica.raft.configuration
 
     @property
     def epoch(self) -> int:
-        """Of this node's log."""
+        """The recovery epoch of this node's log."""
         return self._core.log.epoch
 
     def age(self, now: float) -> float:
-        """Seconds since this copy was known to be a live leader's; inf: never since the start."""
+        """Return the seconds since this node was last known to be in sync with a leader; inf if never since boot."""
         return self._core.age(now)
 
     def status(self) -> GroupStatus:
@@ -376,13 +377,13 @@ class Group:
 
     @property
     def log(self) -> LogMirror:
-        """What of the log is durable; to be read only."""
+        """The durable part of the log. Callers must not modify it."""
         return self._core.log.mirror
 
-    # --- the way out ------------------------------------------------------------------------------------------
+    # --- output -------------------------------------------------------------------------------------------------
 
     def take_messages(self) -> Sequence[Outgoing]:
-        """What others wait for and nothing else has to be done for; to be sent before `take_output` finds the rest."""
+        """Return the messages that are ready now, so that the driver can send them before calling `take_output`."""
         core = self._core
         if core.send:
             said, core.send = core.send, []
@@ -390,15 +391,15 @@ class Group:
         return () if self._replica is None else self._replica.raft.take_messages()
 
     def take_settled(self) -> Sequence[Settled]:
-        """`GroupOutput.settled` ahead of the rest, which takes as long again to find; a driver need not ask."""
+        """Return finished proposals early, ahead of the slower `take_output`. Calling this is optional."""
         return () if self._replica is None else self._replica.take_settled()
 
     def take_write(self) -> GroupWrite | None:
-        """Likewise `GroupOutput.write` of a follower, for which its leader waits."""
+        """Return a follower's pending log write ahead of `take_output`, because the leader is waiting for it."""
         return None if self._replica is None else self._replica.take_write()
 
     def take_output(self) -> GroupOutput:
-        """What is to be done; see `GroupOutput`."""
+        """Return the effects that the driver must perform; see `GroupOutput`."""
         core, replica = self._core, self._replica
         if replica is not None:
             self._drain(replica)
@@ -417,7 +418,7 @@ class Group:
             self._newest_epoch = max([self._newest_epoch, *[e.epoch for e in events if isinstance(e, NewerEpochSeen)]])
             follows = core.leader is not None and any(isinstance(e, BecameFollower | LeaderReady) for e in events)
         if self._newest_epoch > core.log.epoch:
-            # The mesh was recovered without this replica, whatever leader it may still hear.
+            # The mesh was recovered without this replica, even if it still hears a leader of the old epoch.
             self._observer.puller.start(core.now, patient=False)
         elif (follows or core.heard_at > self._lost_since) and not core.is_stranger():
             self._lost_since = ASLEEP
@@ -426,7 +427,7 @@ class Group:
     # --- modes ------------------------------------------------------------------------------------------------
 
     def _choose_mode(self) -> None:
-        """Follow the configuration, when nothing is on its way to the disk."""
+        """Switch between replica and observer to match the configuration, unless a disk write is pending."""
         core = self._core
         if not core.log.is_quiet:
             return

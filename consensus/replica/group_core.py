@@ -1,4 +1,4 @@
-"""What both modes of a group share: its log, its state machine, what it knows of the leader, its way out."""
+"""State shared by a group's replica and observer modes: log, state machine, known leader and pending output."""
 
 from __future__ import annotations
 
@@ -40,30 +40,30 @@ from mesh.names import MeshId, NodeId
 
 HAND_OVER_S = 2.0
 HAND_OVER_S_MAX = 60.0
-"""Between two tries of a leader that is read-only to be rid of it: an election takes a second."""
+"""Backoff range between a read-only leader's attempts to hand over leadership. An election takes about a second."""
 
 STAGGER = 1 / 4
-"""By how much sooner than configured a replica may take its snapshots. Source: hashicorp/raft, `SnapshotInterval`."""
+"""Largest fraction by which a replica snapshots earlier than configured. Source: hashicorp/raft, `SnapshotInterval`."""
 
 FULL_RETRY_S = 1.0
-"""Nothing signals that a disk has room again."""
+"""Retry interval on a full disk, because no event signals that space was freed."""
 
 DISK_FULL = "the leader's disk is full; writes resume when it has free space"
 
 REST_S = 0.005
-"""Between two parts of an entry that takes long, for all else that waits for this loop."""
+"""Pause between the steps of a long-running entry, so that other tasks can use the event loop."""
 
 HELD_BACK_BYTES_MAX = 64 * 1024 * 1024
-"""Of log that is kept for who fetches a snapshot: a slower link than that begins anew."""
+"""Most log bytes retained for a peer that is fetching a snapshot. Beyond this, its transfer must restart."""
 
 
 def at_rest(applied: int) -> GroupOutput:
-    """Nothing is to be done."""
+    """Return a `GroupOutput` with no effects."""
     return GroupOutput((), None, None, 0, None, (), (), (), applied)
 
 
 class GroupCore:
-    """One group's shared state; made from what the disk has, see `group.Group`."""
+    """State shared by a group's replica and observer modes, restored from disk. See `Group` for the arguments."""
 
     def __init__(
         self,
@@ -91,36 +91,39 @@ class GroupCore:
         self.leader: NodeId | None = None
         self.is_leader = False
         self.term_seen = recovered.hard_state.term
-        self.heard_at = -inf  # when this copy was last known to be a live leader's
+        self.heard_at = -inf  # when this node was last known to be in sync with a live leader
         self._told_leader: NodeId | None = None
-        self._told_at = -inf  # when a leader was last heard by whoever told this replica of it
+        self._told_at = -inf  # when the peer that reported the leader last heard from it
         self.read_only = ""
-        self._blocked_at = 0  # the last entry that found no room on the disk
+        self._blocked_at = 0  # the last entry that could not be applied because the disk was full
         self._hand_over_at = 0.0
         self._hand_over_s = HAND_OVER_S
-        self.reached: Counter[str] = Counter()  # see `Raft`
+        self.reached: Counter[str] = Counter()  # how often each Raft limit was hit; see `Raft`
         self.send: list[Outgoing] = []
         self.settled: list[Settled] = []
         self.reads: list[ReadReady | ReadRefused] = []
         self.events: list[Event | Fenced] = []
         self.compact_to = 0
-        self._at_rest = at_rest(0)  # what most calls of `drain` find
-        self._drained_at = 0  # how far the state was then
+        self._at_rest = at_rest(0)  # cached empty output, which most calls of `drain` return
+        self._drained_at = 0  # the applied index at the last `drain`
         self._was_known = False
-        self._grown_bytes = 0  # of entries that were applied since the last snapshot
-        # Each start has its own: else all replicas would be busy with their snapshots at the same entry.
+        self._grown_bytes = 0  # size of the entries applied since the last snapshot
+        # Randomized per boot, so that the replicas do not all snapshot at the same entry.
         self._snapshot_entries = max(1, round(config.snapshot_entries * (1 - STAGGER * me.boot_nonce[0] / 256)))
         self._saved_bytes = 0 if snapshot is None else len(snapshot[1])
         self._saved_at, self._saved_index = now, 0 if meta is None else meta.index
-        self._left: Sequence[LogEntry] = ()  # committed, and not applied for want of room, or of time
-        self._is_under_way = False  # the first of them
+        self._left: Sequence[LogEntry] = ()  # committed, but waiting for disk space or for a long entry
+        self._is_under_way = False  # the first entry of `_left` is partly applied
         self.retry_at = ASLEEP
-        """When to try that again."""
+        """When to retry the committed entries that could not be applied yet."""
         self.shed_to = 0
-        """Up to this entry the log is to go soon, whatever is worth keeping: it is in the way of others."""
+        """Compact the log up to this index soon, ignoring retention, to free log segments shared with other groups."""
         self.tail_entries = 0
-        """So many stay before the newest snapshot: no more than came since the one before it, so that what a mesh does
-        in a few minutes can be copied; and no more than a few if the snapshot is sooner sent."""
+        """How many entries to retain before the newest snapshot.
+
+        At most those since the previous snapshot, so that a peer a few minutes behind can catch up from the log; only a
+        few if sending the snapshot would be cheaper.
+        """
         if snapshot is not None:
             self.machine.restore(snapshot[1])
         self._apply_again(recovered.commit)
@@ -137,10 +140,10 @@ class GroupCore:
     # --- applying ---------------------------------------------------------------------------------------------
 
     def apply(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
-        """Apply committed, durable entries in order. Returns the NORMAL ones with their results.
+        """Apply committed, durable entries in order, and return the NORMAL ones with their results.
 
-        On a full disk some may be left, because of an entry whose effect finds no room. They are applied
-        with the next ones, or by themselves at `retry_at`. So is one that takes long, and all behind it.
+        An entry that hits a full disk or needs more time is deferred, with all entries after it. Deferred entries are
+        applied by the next call, at `retry_at` at the latest.
         """
         was_full = bool(self._left) and not self._is_under_way
         entries = waiting = [*self._left, *entries] if self._left else entries
@@ -163,21 +166,21 @@ class GroupCore:
         return results
 
     def hand_back(self) -> None:
-        """What is left will come again: a new replica of Raft is told how far this state is, and hands out the rest."""
+        """Drop the committed but unapplied entries; a new Raft instance redelivers them from the applied index."""
         self._left, self.retry_at = (), ASLEEP
 
     def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
         """Apply entries until one has to wait.
 
-        A part that is short of room opens no transaction for the batch, so the earlier results stand. If it had opened
-        one and the disk filled up meanwhile, the end of the batch raises `NoSpace` again and no result is returned.
+        A sub-state-machine that is low on disk space opens no batch transaction, so earlier results stand. If it opened
+        one and the disk then filled up, the end of the batch raises `NoSpace` again and no result is returned.
         """
         results: list[tuple[LogEntry, bytes]] = []
         self._left, self.retry_at = (), ASLEEP
         machine, normal = self.machine, EntryKind.NORMAL
         for place, entry in enumerate(entries):
             if entry.index <= machine.applied:
-                continue  # a snapshot holds it
+                continue  # already covered by a snapshot
             try:
                 if entry.kind is normal:
                     results.append((entry, machine.apply(entry.index, entry.term, entry.payload)))
@@ -203,7 +206,7 @@ class GroupCore:
         return self.read_only or (DISK_FULL if self.is_blocked else "")
 
     def note_applied(self) -> None:
-        """The state is another: note how far, and whether it still knows this node's memory."""
+        """Record the new applied index, and fence this node if a clone has registered its own Raft state."""
         self.log.note_commit(self.machine.applied, self.now)
         mine = self.facts(self.me)
         if mine is None:
@@ -214,29 +217,29 @@ class GroupCore:
             self.events.append(Fenced("the other copy has registered its own Raft log", is_replaced=True))
 
     def is_known(self) -> bool:
-        """Whether the agreed state, as far as it is applied here, names this node's present memory."""
+        """Return whether the locally applied state registers this node's current Raft state (its store id)."""
         mine = self.facts(self.me)
         return mine is not None and mine.store_id == self.mark.store_id
 
     def is_stranger(self) -> bool:
-        """Whether a leader does not hear this replica: the state is empty, or names another memory of this node.
+        """Return whether leaders ignore this replica: its state is empty or registers another store id for this node.
 
-        Such a one can be in the configuration and still has to copy, for nobody will send it anything.
+        Such a replica must pull the log even if it is in the configuration, because no leader sends it entries.
         """
         mine = self.facts(self.me)
         return self.machine.applied == 0 if mine is None else mine.store_id != self.mark.store_id
 
     def keeps_still(self) -> bool:
-        """Whether this memory is not the one that the mesh knows: a copy, or one that is new.
+        """Return whether this node must stay out of Raft because its store is cloned or new, not the registered one.
 
-        It takes no part in the group, for all that it acknowledged would be gone with it, and nobody would know: its
-        original, or itself after it has learnt anew, would be taken for one that remembers.
+        Entries that it acknowledged could be lost unnoticed: the original node, or this one after a resync, would be
+        assumed to hold them.
         """
         mine = self.facts(self.me)
         return mine is not None and mine.store_id != self.mark.store_id and not self.has_opened_epoch()
 
     def has_opened_epoch(self) -> bool:
-        """This very log was continued with this node as the only voter; one that was copied has no such term."""
+        """Return whether this node opened the current epoch as sole voter. A pulled log has no such persisted term."""
         log = self.log
         return (
             log.epoch > 1
@@ -245,7 +248,7 @@ class GroupCore:
         )
 
     def position(self) -> tuple[int, int]:
-        """Index and term of the last applied entry."""
+        """Return the index and term of the last applied entry."""
         index = self.machine.applied
         term = self.log.mirror.term_at(index)
         assert term is not None, f"entry {index} was applied and its term is not known"
@@ -254,7 +257,7 @@ class GroupCore:
     # --- snapshots --------------------------------------------------------------------------------------------
 
     def take_snapshot(self) -> tuple[SnapshotMeta, bytes]:
-        """Of the state as it is now."""
+        """Return a snapshot of the state machine at its applied index."""
         return self._applied_meta(), self.machine.snapshot()
 
     def _applied_meta(self) -> SnapshotMeta:
@@ -262,7 +265,7 @@ class GroupCore:
         return SnapshotMeta(index, term, self.log.mirror.configuration_at(index))
 
     def save_if_due(self) -> None:
-        """Have a snapshot saved when enough was applied since the last one."""
+        """Schedule a snapshot if enough has been applied since the last one."""
         config, enough, age_s = self.config, self._snapshot_entries, self.now - self._saved_at
         if self.shed_to and self._can_shed():
             enough = 0
@@ -276,20 +279,23 @@ class GroupCore:
             self.log.save(*self.take_snapshot())
 
     def _is_in_gap(self) -> bool:
-        """Whether a snapshot would name an entry of an old epoch, with a state that this epoch never had."""
+        """Return whether the last applied entry predates a recovery that lost a state file.
+
+        A snapshot taken now would pair an entry of the old epoch with a state that this epoch never had.
+        """
         gap_term = self.machine.gap_term
         return gap_term > 0 and self.position()[1] < gap_term
 
     def _can_shed(self) -> bool:
-        """Not while what is to go is kept for somebody who fetches a snapshot: the wish stands until that is over."""
+        """Return whether the log can be compacted to `shed_to` now; not while a snapshot transfer needs it."""
         log, fetched = self.log.mirror, self.outgoing.index
         if fetched is not None and log.base <= fetched <= self.shed_to:
             return False
-        # The log of one that has just installed a snapshot is about to go as a whole.
+        # Right after a snapshot install, the whole log is about to be discarded anyway.
         return log.base < self.shed_to <= self.machine.applied and self.machine.is_complete and log.reaches_snapshot
 
     def note_saved(self, save: SaveSnapshot) -> None:
-        """It is durable; one from elsewhere becomes the state."""
+        """Update log retention after a snapshot became durable, and restore the state from it if a peer sent it."""
         self._grown_bytes, self._saved_bytes = 0, len(save.payload)
         worth = save.meta.index - self._saved_index
         if not self.machine.has_files:
@@ -304,24 +310,24 @@ class GroupCore:
             self.note_applied()
 
     def compact_behind(self, meta: SnapshotMeta) -> None:
-        """Forget what a durable snapshot stands for, but for a tail; in a replica Raft says so."""
+        """Compact an observer's log up to a durable snapshot, keeping a tail. In replica mode Raft decides this."""
         cut = self.log.mirror.cut_before(meta.index, self.tail_entries, self.config.raft.log_keep_bytes)
         self.compact_to = int(max(0, min(cut, self.held_back())))
 
     def held_back(self) -> float:
-        """The entry that the log has to follow on, whatever is compacted; inf: any.
+        """Return the highest index that may be compacted while a peer fetches a snapshot; inf if there is no limit.
 
-        Somebody fetches a snapshot of that index, which is of no use without what follows. Over a slow link it would
-        begin anew for ever, if the log were cut meanwhile; in CockroachDB, too, truncation waits for such snapshots.
+        The snapshot is useless without the entries after it, so over a slow link compaction would restart the transfer
+        forever. CockroachDB also delays log truncation for snapshots in flight.
         """
         index, mirror = self.outgoing.index, self.log.mirror
         if index is None or index < mirror.base:
             return inf
         size = size_of(mirror.entries(index + 1, mirror.last))
-        return inf if size > HELD_BACK_BYTES_MAX else index - 1  # with the entry itself: its term is compared
+        return inf if size > HELD_BACK_BYTES_MAX else index - 1  # keep that entry too: its term is compared
 
     def install(self, meta: SnapshotMeta, payload: bytes) -> bool:
-        """Have a snapshot from elsewhere saved, to be installed then. False: it cannot be read."""
+        """Schedule a peer's snapshot to be saved and then installed. Return False if it is unreadable."""
         try:
             self.machine.check(payload)
         except DamagedError:
@@ -332,14 +338,14 @@ class GroupCore:
     # --- the leader -------------------------------------------------------------------------------------------
 
     def age(self, now: float) -> float:
-        """Seconds since this copy was known to be a live leader's."""
+        """Return the seconds since this node was last known to be in sync with a live leader."""
         return 0.0 if self.is_leader else now - max(self.heard_at, self._told_at)
 
     def hear_tell(self, leader: NodeId | None, heard_s_ago: float) -> None:
-        """A peer that this replica asked, because it hears no leader itself, says who leads.
+        """Record the leader that a peer reported, for a replica that hears no leader itself.
 
-        Kept apart from what Raft knows: with this nobody is elected and nobody shielded. But a node that the leader
-        alone cannot reach is no minority: it reads, writes and runs its apps by way of the others.
+        Raft never sees this, so it neither starts nor suppresses elections. It lets a node that is cut off from only
+        the leader keep reading, writing and running apps through other nodes.
         """
         if leader != self.me:
             self._told_leader = leader
@@ -347,20 +353,20 @@ class GroupCore:
 
     @property
     def told_leader(self) -> NodeId | None:
-        """Who leads by hearsay that is not too old."""
+        """The leader that a peer reported, or None if the report is stale."""
         return self._told_leader if self.now - self._told_at <= STALE_S else None
 
     def known_leader(self, *, observing: bool) -> NodeId | None:
-        """Who leads, by what this node hears itself, else by what it is told."""
+        """Return the leader that this node hears directly, or else the one that a peer recently reported."""
         if observing:
             return self.leader if self.age(self.now) <= STALE_S else None
         return self.leader or self.told_leader
 
     def hands_over(self) -> bool:
-        """Whether a leader that is read-only gives up now, in favour of a voter that is not.
+        """Return whether a read-only leader should now try to hand over to a writable voter.
 
-        Whoever is told to take over may lose the election to this node, whose log is longer by what nobody
-        acknowledged: so once is not enough. All voters may be full: so it is tried less and less often.
+        One attempt is not enough, because this node's unacknowledged entries may win it the election again. Attempts
+        back off, because every voter's disk may be full.
         """
         if not self.no_room:
             self._hand_over_at, self._hand_over_s = self.now, HAND_OVER_S
@@ -376,10 +382,10 @@ class GroupCore:
             self.heard_at = self.now
         self.is_leader = False
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- inspection ---------------------------------------------------------------------------------------------
 
     def status(self, raft: RaftStatus | None, *, leader: NodeId | None, configuration: Configuration) -> GroupStatus:
-        """See `Group.status`; `raft` is None in an observer."""
+        """Return the group's status; `raft` is None in an observer."""
         return GroupStatus(
             mesh_id=self.mesh_id,
             epoch=self.log.epoch,
@@ -398,10 +404,10 @@ class GroupCore:
             reached=dict(self.reached),
         )
 
-    # --- what others ask --------------------------------------------------------------------------------------
+    # --- serving peers ------------------------------------------------------------------------------------------
 
     def serve_pull(self, request: PullRequest, *, leader: NodeId | None) -> PullAnswer:
-        """See `Group.serve_pull`."""
+        """Return committed entries to a pulling peer; see `Group.serve_pull`."""
         check_asker(request, self.mesh_id, self.log.epoch)
         is_stuck = self.is_blocked or not self.machine.is_complete
         return pull_answer(
@@ -416,19 +422,19 @@ class GroupCore:
         )
 
     def serve_piece(self, request: PieceRequest) -> Piece:
-        """See `Group.serve_piece`."""
+        """Return a snapshot chunk to a peer, or an empty chunk if this node cannot make a usable snapshot."""
         check_asker(request, self.mesh_id, self.log.epoch)
         if not self.machine.is_complete or self._is_in_gap():
             return Piece(self._applied_meta(), 0, b"", done=True)
         self.outgoing.drop_before(self.machine.gap_term)
         return self.outgoing.piece(request.index, request.offset, at_least=self.log.mirror.base, now=self.now)
 
-    # --- the way out ------------------------------------------------------------------------------------------
+    # --- output -------------------------------------------------------------------------------------------------
 
     def drain(self, *, pull: Pull | None, can_apply: bool) -> GroupOutput:
-        """What was gathered since the last call, as one value; `can_apply`: more is committed than was applied."""
+        """Return the effects gathered since the last call. `can_apply` means that committed entries await applying."""
         applied = self.machine.applied
-        has_more = can_apply and applied == self._drained_at  # else it was enough for now
+        has_more = can_apply and applied == self._drained_at  # after applying some entries, yield first
         self._drained_at = applied
         if self.compact_to:
             self.log.mirror.note_compacted(self.compact_to)
@@ -452,6 +458,6 @@ class GroupCore:
         )
         self.compact_to = 0
         for drained in (self.send, self.settled, self.reads, self.events):
-            if drained:  # one of them, mostly
+            if drained:  # usually only one is non-empty
                 drained.clear()
         return output

@@ -1,7 +1,7 @@
-"""All that goes into and comes out of a group's replica; two pages of vocabulary for `group`.
+"""The settings, state-machine interface and output types of `consensus.replica.group`.
 
-A group on a node is in one of two modes: *replica*, in the group's Raft configuration; or *observer*, which copies the
-committed log from any peer. It changes by itself when the configuration does.
+On each node a group is either a *replica*, which is in the Raft configuration, or an *observer*, which pulls the
+committed log from any peer. The mode follows the configuration automatically.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from mesh.names import MeshId, NodeId
 
 
 class Unfinished(Exception):
-    """An entry takes longer than a loop may be held up: a part of it is done, and the same call goes on with it.
+    """Applying an entry would block the event loop for too long; repeat the same call to continue it.
 
-    Nothing else is applied until it returns. Within a `batch` nothing is begun.
+    No other entry is applied until that call returns. Inside a `batch`, this is raised before any work starts.
     """
 
 
 class StateMachine(Protocol):
-    """What a group's committed entries are applied to. Deterministic; `consensus.ledger.ledger_state` is one."""
+    """A deterministic state machine that applies a group's committed entries, as in `consensus.ledger.ledger_state`."""
 
     @property
     def applied(self) -> int:
@@ -37,55 +37,57 @@ class StateMachine(Protocol):
 
     @property
     def members_at(self) -> int:
-        """The last index at which it may have changed what it says of nodes (see `PeerFact`)."""
+        """The last index at which any node's `PeerFact` may have changed."""
 
     @property
     def is_complete(self) -> bool:
-        """False while something is lacking without which nothing can be applied; then `Group.resume`."""
+        """False while a missing state file prevents applying entries. Call `Group.resume` once it has arrived."""
 
     @property
     def has_files(self) -> bool:
-        """Whether a part of the state lies in files, which whoever is sent a snapshot has to fetch besides."""
+        """Whether some state lives in files, which a snapshot's recipient must fetch separately."""
 
     def go_without(self, term: int) -> None:
-        """What is lacking is lost for good, by an operator's decision: be complete with what there is, from this term
-        on."""
+        """Give up on missing state files, by an operator's decision, and continue from `term` with the local data."""
 
     @property
     def gap_term(self) -> int:
-        """The entries before this term do not lead to this state (see `consensus.fsm.parts.GaplessPart`); 0: all do."""
+        """The term at which a recovery continued without a lost state file; 0 if none did.
+
+        Replaying entries of earlier terms does not reproduce this state; see `consensus.fsm.parts.GaplessPart`.
+        """
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """See `consensus.fsm.parts.GaplessPart`."""
+        """Stop waiting for files that a recovery in one of `terms` gave up; see `consensus.fsm.parts.GaplessPart`."""
 
     def batch(self) -> AbstractContextManager[None]:
-        """What is applied within is written to files together."""
+        """Return a context whose applied entries are written to the state files together."""
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
-        """Apply a NORMAL entry; returns its result. Raises `Unfinished`, or what has to stop the node."""
+        """Apply a NORMAL entry and return its result. Any exception but `Unfinished` or `NoSpace` stops the node."""
 
     def advance(self, index: int) -> None:
-        """The entry at this index was Raft's own."""
+        """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """The restarts that these entries, which are the next, register if they are committed; changes nothing."""
+        """Return the node boots that these unapplied entries would register if committed. Changes nothing."""
 
     def snapshot(self) -> bytes:
-        """The whole state, but for what lies in files of its own (see `consensus.fsm.parts.StoredPart`)."""
+        """Serialize the whole state, except what lives in state files (see `consensus.fsm.parts.StoredPart`)."""
 
     def check(self, payload: bytes) -> None:
-        """DamagedError unless these bytes are such a snapshot; changes nothing."""
+        """Raise DamagedError unless `payload` is a valid snapshot. Changes nothing."""
 
     def restore(self, payload: bytes) -> None:
-        """Become the state of a snapshot; DamagedError leaves it as it was."""
+        """Replace the state with a snapshot. On DamagedError the state is unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerFact:
-    """What the agreed state says of a node's memory."""
+    """A node's registered Raft state and whether it may vote, according to the replicated state."""
 
-    mark: ReplicaMark  # its memory, and the newest start of it that was registered
-    may_vote: bool  # False: its log is new, and it was not made a voter anew since
+    mark: ReplicaMark  # the node's store id and newest registered boot
+    may_vote: bool  # False if the node's log is new and it has not been promoted to voter since
 
     @property
     def store_id(self) -> bytes:
@@ -93,7 +95,7 @@ class PeerFact:
 
 
 PeerFacts = Callable[[NodeId], PeerFact | None]
-"""The agreed state's word on a node; None if it has none."""
+"""Looks up a node's `PeerFact` in the replicated state; returns None for an unknown node."""
 
 
 STALL_S = 0.5
@@ -102,20 +104,22 @@ STALL_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class GroupConfig:
-    """The constants of a group.
+    """The settings of a Raft group.
 
     Args:
-        raft: Of its Raft replica.
-        snapshot_entries: A snapshot is taken when so many entries were applied since the last (etcd: 10,000),
-        snapshot_bytes: or entries of so many bytes, and as many as the last snapshot had: all of them lie in memory,
-        calm_entries, calm_s: or only so many, but the last one is so old: who is seldom written to stays small,
-        cheap_s: or is so old, and all of the state is less than what has come since: then it costs next to nothing.
-        commit_note_s: What was committed is noted on the disk with a later write, or alone after this time; so that a
-            restarted node knows its members, and hence whom to trust, before there is a leader.
-        pending_max: Proposals waiting for their result here.
-        lost_s: A replica that heard no leader for so long asks its peers whether the group went on without it.
+        raft: The settings of the Raft algorithm.
+        snapshot_entries: Snapshot after this many applied entries (etcd: 10,000).
+        snapshot_bytes: Also snapshot when the entries since the last snapshot reach both this size and that snapshot's
+            size, because they are all held in memory.
+        calm_entries: A lower entry threshold, which keeps the log of a rarely written group small.
+        calm_s: Use `calm_entries` once the last snapshot is this old.
+        cheap_s: Use `calm_entries` from this age if the state is smaller than the new entries, so a snapshot is cheap.
+        commit_note_s: The commit index is persisted with a later write, or alone after this delay, so that a restarted
+            node knows which members to trust before there is a leader.
+        pending_max: The most proposals that may wait for their results on this node.
+        lost_s: A replica that hears no leader for this long asks its peers whether it was left behind.
         stall_s: A leader whose event loop stalls for this long steps down, and a follower allows its leader as much.
-        piece_bytes: Of a snapshot on its way to somebody else.
+        piece_bytes: The chunk size of snapshot transfers.
     """
 
     raft: RaftConfig = field(default_factory=RaftConfig)
@@ -136,21 +140,24 @@ class Mode(Enum):
     REPLICA = "replica"
 
 
-# --- out ------------------------------------------------------------------------------------------------------
+# --- output -----------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class SaveSnapshot:
-    """Write it with `SnapshotStore.save`, then `Group.snapshot_saved`; if the disk is full, `snapshot_not_saved`."""
+    """A request to the driver to save a snapshot.
+
+    Call `SnapshotStore.save`, then `Group.snapshot_saved`, or `Group.snapshot_not_saved` if the disk is full.
+    """
 
     meta: SnapshotMeta
     payload: bytes
-    is_install: bool = False  # it is somebody else's, and becomes the state when it is durable
+    is_install: bool = False  # a peer's snapshot, which replaces the state once it is durable
 
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """A proposal's end. `result` None: it will not be told here whether it is, or will be, applied."""
+    """The outcome of a proposal. `result` is None if it is unknown whether the entry was or will be applied."""
 
     token: int
     index: int
@@ -159,27 +166,25 @@ class Settled:
 
 @dataclass(frozen=True, slots=True)
 class Fenced:
-    """This replica has to stop: the group's agreed history is not the one that it has."""
+    """This replica must stop, because its log has diverged from the group's committed history."""
 
     why: str
-    is_replaced: bool = False  # another copy of this node is known now; nothing here is to be begun anew
+    is_replaced: bool = False  # a clone of this node is registered instead, so this one must not resync
 
 
 @dataclass(frozen=True, slots=True)
 class GroupOutput:
-    """What is to be done since the last call.
+    """The effects that a group's driver must perform, gathered since the last call.
 
-    The driver's duties:
-    1. `send` at any time, behind what `Group.take_messages` gave before. Losing, doubling, reordering and delaying is
-       allowed.
-    2. `write` with `LogStore.write`, together with the other groups'; then send `Group.take_acknowledgements`, and tell
-       `Group.written`. One is outstanding at a time. A failed write is the end of the process; with the disk full it is
-       tried again later.
-    3. `save`: see there. One is outstanding at a time.
-    4. `compact_to`: `LogStore.compact`, unless 0.
-    5. `pull`: ask that peer, then `Group.pull_answered` or `Group.pull_failed`.
+    1. `send`: send at any time after the messages from `Group.take_messages`. Loss, duplication, reordering and delay
+       are allowed.
+    2. `write`: pass to `LogStore.write` with the other groups' writes, send `Group.take_acknowledgements`, then call
+       `Group.written`. One write is outstanding at a time. Retry on a full disk; any other failure ends the process.
+    3. `save`: see `SaveSnapshot`. One is outstanding at a time.
+    4. `compact_to`: call `LogStore.compact`, unless 0.
+    5. `pull`: send the request, then call `Group.pull_answered` or `Group.pull_failed`.
 
-    What was taken ahead, by `Group.take_settled` or `Group.take_write`, is not in it; an output is taken after those.
+    Effects already taken with `Group.take_settled` or `Group.take_write` are left out. Take an output after either.
     """
 
     send: tuple[Outgoing, ...]
@@ -190,24 +195,24 @@ class GroupOutput:
     settled: tuple[Settled, ...]
     reads: tuple[ReadReady | ReadRefused, ...]
     events: tuple[Event | Fenced, ...]
-    applied_to: int  # how far the state machine is now
-    has_more: bool = False  # of what is due now: it was kept back behind this, for which somebody waits
+    applied_to: int  # the state machine's applied index
+    has_more: bool = False  # more work is due; it was held back so that this output goes first
 
 
 @dataclass(frozen=True, slots=True)
 class GroupStatus:
     mesh_id: MeshId
     epoch: int
-    announced: int  # the highest number of an epoch that anybody was about to open
+    announced: int  # the highest epoch number reserved for a recovery
     mode: Mode
     leader: NodeId | None
-    is_leader: bool  # and its own no-op is committed
+    is_leader: bool  # leads, and its no-op entry is committed
     term: int
     commit: int
     applied: int
     last_index: int
     snapshot_index: int
     configuration: Configuration
-    heard_at: float  # when this copy was last known to be that of a live leader; -inf: never
+    heard_at: float  # when this node was last known to be in sync with a live leader; -inf if never
     raft: RaftStatus | None
-    reached: Mapping[str, int]  # how often a limit of Raft has held something back, by its setting
+    reached: Mapping[str, int]  # how often each Raft limit was hit, by setting name

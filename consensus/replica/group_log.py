@@ -1,8 +1,8 @@
-"""What of a group is durable, and what is on its way there.
+"""Tracks a group's durable log and snapshots, and its pending disk writes.
 
-Writes are given to the driver one at a time, in the order they were queued; what may be said only after a write waits
-with it. The mirror changes when the driver says that a write is on the disk. Snapshots are saved beside that, one at a
-time, and the log is cut only behind one that is durable.
+Writes go to the driver one at a time, in order, and messages that depend on a write wait for it. The in-memory mirror
+changes only when the driver reports a write as durable. Snapshots are saved independently, one at a time, and the log
+is compacted only up to a durable snapshot.
 """
 
 from __future__ import annotations
@@ -22,15 +22,18 @@ from mesh.errors import DamagedError
 from mesh.machine import ASLEEP
 
 SNAPSHOT_RETRY_S = 60.0
-"""After a snapshot that found the disk full."""
+"""Delay before retrying a snapshot that failed on a full disk."""
 
 NOTED_AFTER = 1 / 10
-"""Of `commit_note_s`. In a stream of small writes a note with each would be half of what is sealed and written."""
+"""Minimum interval between commit indexes piggybacked on log writes, as a fraction of `commit_note_s`.
+
+Adding one to each small write would double the data to encrypt and write.
+"""
 
 
 @dataclass(slots=True)
 class PendingWrite:
-    """A write on its way to the disk, and what may be said when it is there."""
+    """A queued log write, and the messages to send once it is durable."""
 
     write: GroupWrite
     ticket: PersistTicket | None = None
@@ -41,9 +44,9 @@ class GroupLog:
     """Log, hard state and snapshots of one group.
 
     Args:
-        group: Its number.
-        recovered: What the log store had.
-        snapshot: Of the newest readable snapshot; None if there never was one.
+        group: The group number.
+        recovered: The group's state as read from the log store.
+        snapshot: Metadata of the newest readable snapshot; None if there never was one.
         commit_note_s: See `GroupConfig`.
 
     Raises:
@@ -57,12 +60,12 @@ class GroupLog:
         self._commit_note_s = commit_note_s
         self.hard_state: HardState = recovered.hard_state
         self.epoch = max(1, recovered.epoch)
-        self.announced = recovered.announced  # the highest number of an epoch that anybody was about to open
+        self.announced = recovered.announced  # the highest epoch number reserved for a recovery
         self._noted_commit = recovered.commit
         self._commit = recovered.commit
         self.note_at = ASLEEP
-        self._noted_from = -inf  # from when on news of it are taken along with entries again
-        self._told_at = -inf  # when there were news last
+        self._noted_from = -inf  # earliest time to piggyback the commit index on entries again
+        self._told_at = -inf  # time of the last `note_commit`
         self._queue: deque[PendingWrite] = deque()
         self._given = False
         self._save: SaveSnapshot | None = None
@@ -84,7 +87,7 @@ class GroupLog:
 
     @property
     def is_quiet(self) -> bool:
-        """Nothing is on its way to the disk."""
+        """Whether no log write or snapshot save is pending."""
         return not self._queue and self._save is None
 
     @property
@@ -94,7 +97,7 @@ class GroupLog:
     def queue(
         self, write: GroupWrite, *, ticket: PersistTicket | None = None, then_send: Sequence[Outgoing] = ()
     ) -> None:
-        """Have this written after what is queued; the newest known commit index goes with it, unless one just did."""
+        """Queue a log write, and piggyback the newest commit index on it unless one was written very recently."""
         if self._commit > self._noted_commit and (self._told_at >= self._noted_from or not write.entries):
             write = write.noting(self._commit)
             self._noted_commit, self.note_at = self._commit, ASLEEP
@@ -102,52 +105,52 @@ class GroupLog:
         self._queue.append(PendingWrite(write, ticket, then_send))
 
     def begin_behind(self, meta: SnapshotMeta) -> None:
-        """Nothing of this log leads up to a snapshot from elsewhere, which may be of a later epoch."""
+        """Reset the log to start after a peer's snapshot, and adopt the snapshot's epoch if it is newer."""
         epoch = epoch_of(meta.term)
         self.queue(GroupWrite(self._group, reset_to=meta.index, epoch=epoch if epoch > self.epoch else 0))
 
     def announce(self, number: int) -> int:
-        """Somebody is about to open an epoch of this number: no other one may have it, whatever becomes of that.
+        """Durably reserve an epoch number for a recovery, whether or not that recovery succeeds.
 
-        Else it would be used again if the only disk that holds the new epoch is lost before anybody hears of it; and
-        should that return after all, nobody could say which of the two was given up.
+        Otherwise the number could be reused if the only disk with the new epoch is lost before any peer hears of it. If
+        that disk then came back, there would be no way to know which of the two epochs was abandoned.
 
         Returns:
-            The highest number that was announced before.
+            The highest number that was reserved before.
         """
-        # The record names both, and a later epoch may be on its way to the disk: it must not be taken back.
+        # The record also holds the epoch, and must not revert a newer one that is still queued.
         epoch = max(self.epoch, *(pending.write.epoch for pending in self._queue), 0)
         self.queue(GroupWrite(self._group, epoch=epoch, announced=number))
         return self.announced
 
     def note_commit(self, index: int, now: float) -> None:
-        """Everything up to `index` is committed, and in the mirror."""
+        """Record that the durable log is committed up to `index`, and schedule persisting that index."""
         self._commit, self._told_at = max(self._commit, index), now
         if self._commit > self._noted_commit and self.note_at == ASLEEP:
             self.note_at = now + self._commit_note_s
 
     def tick(self, now: float) -> None:
-        """Note the commit index alone if no other write took it along."""
+        """Persist the commit index on its own if no other write has carried it in time."""
         if now >= self.note_at and not self._queue:
             self.queue(GroupWrite(self._group))
         elif now >= self.note_at:
-            self.note_at, self._noted_from = now + self._commit_note_s, -inf  # the very next one takes it
+            self.note_at, self._noted_from = now + self._commit_note_s, -inf  # the next write carries it
 
     def take_write(self) -> GroupWrite | None:
-        """The write to be done now, once."""
+        """Return the next write for the driver; None if there is none or one is in progress."""
         if self._given or not self._queue:
             return None
         self._given = True
         return self._queue[0].write
 
     def take_waiting(self) -> Sequence[Outgoing]:
-        """The write that was taken is durable: what may be said now."""
+        """Return the messages that waited for the current write. Call this once the write is durable."""
         pending = self._queue[0]
         said, pending.then_send = pending.then_send, ()
         return said
 
     def written(self) -> PendingWrite:
-        """The write that was taken is durable."""
+        """Mark the current write as durable, apply it to the in-memory mirror and return it."""
         assert self._given, "no write was under way"
         self._given = False
         done = self._queue.popleft()
@@ -161,24 +164,24 @@ class GroupLog:
     # --- snapshots --------------------------------------------------------------------------------------------
 
     def wants_snapshot(self, applied: int, every: int, now: float) -> bool:
-        """Whether enough was applied since the last one, and none is on its way."""
+        """Return whether `every` entries were applied since the last snapshot and no save is pending."""
         return self._save is None and applied - self.mirror.snapshot.index >= every and now >= self._save_after
 
     def save(self, meta: SnapshotMeta, payload: bytes, *, is_install: bool = False) -> None:
-        """Have a snapshot saved: of our own state, or one from elsewhere that is to be installed."""
+        """Schedule saving a snapshot: either of the local state, or one from a peer that is to be installed."""
         assert self._save is None or is_install, "one snapshot at a time"
         self._save = SaveSnapshot(meta, payload, is_install)
         self._save_given = False
 
     def take_save(self) -> SaveSnapshot | None:
-        """The snapshot to be saved now, once."""
+        """Return the snapshot that the driver should save, at most once."""
         if self._save is None or self._save_given:
             return None
         self._save_given = True
         return self._save
 
     def saved(self, meta: SnapshotMeta) -> SaveSnapshot | None:
-        """It is durable. Returns it; None if another one is wanted by now."""
+        """Mark a snapshot as durable and return its save request; None if another snapshot has superseded it."""
         if self._save is None or self._save.meta != meta:
             return None
         save, self._save = self._save, None
@@ -187,7 +190,7 @@ class GroupLog:
         return save
 
     def not_saved(self, meta: SnapshotMeta, now: float) -> bool:
-        """The disk was full. Returns whether it was to be installed."""
+        """Drop a snapshot that failed on a full disk, and return whether it was to be installed."""
         if self._save is None or self._save.meta != meta:
             return False
         save, self._save = self._save, None

@@ -1,4 +1,4 @@
-"""A group's node while it copies the committed log from peers: whom it asks, and how answers become its log."""
+"""Observer mode of a Raft group: pulls committed entries and snapshots from peers into the local log."""
 
 from __future__ import annotations
 
@@ -15,24 +15,26 @@ from mesh.machine import ASLEEP
 
 
 class Observer:
-    """Always there: a replica that hears no leader asks its peers, too, whether the group went on without it.
+    """Pulls a group's committed log from peers.
+
+    It also exists in replica mode, because a replica that hears no leader asks its peers whether it was left behind.
 
     Args:
-        core: What it shares with the other mode.
-        rng: For jitter and for whom to ask first.
+        core: The state shared with replica mode.
+        rng: For jitter and the choice of the first peer.
     """
 
     def __init__(self, core: GroupCore, rng: random.Random) -> None:
         self._core = core
         self._rng = rng
-        self._committed = 0  # what the peers said is committed, as far as it was copied
+        self._committed = 0  # the highest pulled index that peers report as committed
         self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
 
     def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
-        """A peer answered.
+        """Handle a peer's response to a pull request.
 
         Returns:
-            True: there is news for a replica, which has to become an observer to take it (`answered` again does so).
+            True if a replica is behind the response. It must then become an observer and pass the response to `take`.
         """
         taken = self.puller.answered(self._core.now, number, answer)
         if isinstance(taken, PullAnswer):
@@ -42,22 +44,22 @@ class Observer:
         return False
 
     def failed(self, number: int, code: str) -> None:
-        """A peer did not answer, or refused with this code."""
+        """Handle a pull request that timed out or was refused with error `code`."""
         core = self._core
         if code == GAP and not core.machine.is_complete:
-            self.puller.ask_for_all(core.now, number)  # it lacks the data, too; and a fence costs all groups here
+            self.puller.ask_for_all(core.now, number)  # it lacks the data too, and fencing would reset all local groups
             return
         if code in (GAP, "fenced.diverged"):
             core.events.append(Fenced("it contains changes that a recovery discarded"))
         self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:
-        """Take what was news for a replica that has become an observer, and ask on without a pause."""
+        """Accept the pull response that turned this replica into an observer, and keep pulling without delay."""
         self.puller.start(self._core.now)
         self._take(answer, observing=True)
 
     def advance(self) -> None:
-        """Apply what was copied and is durable by now, then ask for more."""
+        """Apply the pulled entries that are now durable, then request more."""
         core = self._core
         if not core.machine.is_complete or core.retry_at < ASLEEP:
             return  # nothing can be applied, or some entries wait for room on the disk
@@ -67,11 +69,11 @@ class Observer:
         self.puller.go_on(core.now)
 
     def is_called_by(self, envelope: Envelope) -> bool:
-        """Whether this makes a replica of it: a leader does, or who wants to be one.
+        """Return whether a message from a leader or candidate should turn this observer into a replica.
 
-        But not of one whose memory its copy of the ledger does not know: its answers would not be heard, and while it
-        hears a leader it would not copy. It may learn that from a snapshot alone, which the heartbeats of a
-        leader that has never heard it would break off each time.
+        It should not while the local cluster state does not register this node's Raft state: its replies would be
+        ignored, and it would stop pulling while it hears the leader. The registration may arrive only in a snapshot, so
+        heartbeats from a leader that has never heard this node must not interrupt a snapshot transfer.
         """
         core = self._core
         if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:
@@ -80,7 +82,7 @@ class Observer:
         return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
 
     def open_epoch(self, number: int) -> int:
-        """See `Group.recover`; returns the epoch."""
+        """Open a new epoch with this node as the only voter, and return its id; see `Group.recover`."""
         core = self._core
         epoch = new_epoch(max(number, core.log.announced), self._rng)
         core.machine.go_without(opening_term(epoch))
@@ -88,7 +90,7 @@ class Observer:
         return epoch
 
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
-        """Durable; if it was to be installed, the state machine has been restored from it."""
+        """Compact or reset the log after a snapshot became durable. A peer's snapshot has already been restored."""
         if not is_install:
             self._core.compact_behind(meta)
         elif not self._core.log.mirror.reaches_snapshot:
@@ -100,7 +102,7 @@ class Observer:
         heard_s_ago = answer.heard_ms_ago / 1000 if answer.heard_ms_ago < NEVER_MS else inf
         if not observing:
             core.hear_tell(answer.leader, heard_s_ago)
-            if core.leader is None:  # whoever asks this replica is told of that leader, and of its term
+            if core.leader is None:  # this replica passes the reported leader and its term on to other peers
                 core.term_seen = max(core.term_seen, answer.term)
             if news and core.log.is_quiet:
                 return True
@@ -108,7 +110,7 @@ class Observer:
             return False
         core.heard_at = max(core.heard_at, core.now - heard_s_ago)
         if answer.leader is None or core.leader is None or answer.term >= core.term_seen:
-            core.leader, core.term_seen = answer.leader, answer.term  # both of one peer: nobody led in another's term
+            core.leader, core.term_seen = answer.leader, answer.term  # take both from one peer, so that they match
         if answer.entries and core.log.is_quiet and answer.entries[0].index <= core.machine.applied + 1:
             self._copy(answer)
         elif not answer.use_snapshot:
@@ -116,9 +118,9 @@ class Observer:
         return False
 
     def _copy(self, answer: PullAnswer) -> None:
-        """Write what is not there yet; a tail that was never committed gives way to what was.
+        """Append the pulled entries that the log lacks, overwriting a conflicting uncommitted tail.
 
-        An answer may be to an older question: what a snapshot stands for by now is there, though the log ends after it.
+        The response may be to an older request, so entries that a snapshot now covers count as present.
         """
         core = self._core
         log = core.log.mirror
@@ -127,10 +129,11 @@ class Observer:
         ]
         newer_epoch = answer.epoch if answer.epoch > core.log.epoch else 0
         first = missing[0] if missing else log.last + 1
-        # A survivor's tail was never committed, or its log would have been the best. To save it costs all groups here.
+        # A node that took part in the recovery has only an uncommitted tail, or its log would have been chosen.
+        # Quarantining that tail would reset all local groups.
         has_survived = core.group != LEDGER_GROUP and core.log.announced >= epoch_number(newer_epoch)
         if newer_epoch and first <= log.last and not has_survived:
-            # Its log is moved aside as a whole: nothing of what the old epoch said is thrown away.
+            # Fencing quarantines the whole log, so no entry of the old epoch is destroyed.
             number = epoch_number(newer_epoch)
             core.events.append(Fenced(f"log entries from {first} on were discarded by the recovery to epoch {number}"))
             return
@@ -149,7 +152,7 @@ class Observer:
         core = self._core
         wanted = observing and core.log.is_quiet and pulled.meta.index > core.machine.applied
         if wanted and core.machine.is_complete and core.log.mirror.term_at(pulled.meta.index) == pulled.meta.term:
-            # Its own log leads there. A snapshot has no files, and whoever could give them may die first.
+            # Replay the local log instead: a snapshot lacks the state files, and the peers that have them may fail.
             self._committed = max(self._committed, pulled.meta.index)
         elif not (wanted and pulled.payload and core.install(pulled.meta, pulled.payload)):
             self.puller.go_on(core.now)

@@ -1,4 +1,4 @@
-"""A group's node while it is in the Raft configuration: the Raft replica, and what its driver owes it."""
+"""Replica mode of a Raft group: connects the Raft algorithm to the group's log and state machine."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ from mesh.names import NodeId
 
 
 class Replica:
-    """Lives from joining the configuration to leaving it; all it knows beside the disk dies with it, as in a restart.
+    """Runs Raft while this node is in the group's configuration. Leaving discards volatile state, like a restart.
 
     Args:
-        core: What it shares with the other mode.
+        core: The state shared with observer mode.
         rng: For election timeouts.
     """
 
@@ -46,14 +46,14 @@ class Replica:
         self._core = core
         self.started_at = core.now
         self._pending: dict[int, tuple[int, int]] = {}  # index → term, token
-        self._reading: dict[int, None] = {}  # tokens that Raft owes an answer; bounded by its `reads_max`
+        self._reading: dict[int, None] = {}  # tokens of unanswered reads; bounded by Raft's `reads_max`
         self._received = bytearray()
         self._known: dict[NodeId, ReplicaMark] | None = None
         self._known_for: Configuration | None = None
-        self._settled_at = -1  # where the state last spoke of members, if Raft knows all that it said
+        self._settled_at = -1  # the `members_at` index whose facts Raft fully knows; else -1
         log = core.log.mirror
         self._starts_ahead = core.machine.starts_in(log.entries(core.machine.applied + 1, log.last))
-        # Whom the observer knew as the leader is hearsay, for the moment until the leader calls here itself.
+        # Treat the observer's leader as indirectly known until that leader contacts this replica.
         core.hear_tell(core.leader, max(core.now - core.heard_at, STALE_S - LOOK_AROUND_S))
         core.leader = None
         core.hand_back()
@@ -89,7 +89,7 @@ class Replica:
         return self.raft.status()
 
     def lost_at(self) -> float:
-        """When one that hears no leader begins to ask its peers whether the group went on without it."""
+        """Return when this replica, if it hears no leader, starts asking its peers whether it was left behind."""
         core = self._core
         if core.is_leader:
             return ASLEEP
@@ -97,11 +97,11 @@ class Replica:
         heard_at = core.heard_at if is_known or not core.is_stranger() else -inf
         patience_s = core.config.lost_s if core.told_leader is None else LOOK_AROUND_S
         if self.raft.is_let_go:
-            patience_s = core.config.raft.election_min_s / 2  # what follows is told to those who stay alone
+            patience_s = core.config.raft.election_min_s / 2  # a removed replica is sent no further entries
         return max(heard_at, self.started_at) + patience_s
 
     def end(self) -> None:
-        """This node is an observer from now on: whoever waits for Raft's word has to ask elsewhere."""
+        """Leave replica mode. Pending proposals and reads are released, so that their callers retry elsewhere."""
         self._settle_all()
         self._core.reads += [ReadRefused(token, "this node has become an observer") for token in self._reading]
         self._reading.clear()
@@ -109,7 +109,7 @@ class Replica:
         self._core.leader = None
 
     def beat(self, now: float) -> Beat | None:
-        """See `Raft.beat`."""
+        """Return the idle heartbeat to send, if nothing else is due; see `Raft.beat`."""
         said = self.raft.beat(now)
         if said is not None:
             self._core.now = now
@@ -141,12 +141,14 @@ class Replica:
         self.raft.read_index(self._core.now, token)
 
     def receive(self, envelope: Envelope) -> bool:
-        """See `Raft.receive`.
+        """Pass a message to Raft, record contact with the leader, and return whether there may be new output.
 
-        A heartbeat that knows less than what is applied here is of a leader that does not hear this replica, as after a
-        twin of it was registered. Such a one gets no entries, and has to look around like one that hears no leader.
-        So has one that cannot follow a heartbeat's commit index: it was an observer for a moment, has forgotten how far
-        its log is the leader's, and is sent nothing that would show it until somebody writes.
+        Two kinds of heartbeat do not count as contact, so that this replica starts pulling from peers:
+
+        - Its commit index is below the local applied index. That leader ignores this replica and sends it no entries,
+          for example after a clone of this node registered.
+        - Raft cannot adopt its commit index. This node was briefly an observer and no longer knows how far its log
+          matches the leader's, which it would only learn at the next write.
         """
         core = self._core
         is_news = self.raft.receive(core.now, envelope)
@@ -162,7 +164,7 @@ class Replica:
         return self.raft.persisted(self._core.now, ticket)
 
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
-        """Durable; if it was to be installed, the state machine has been restored from it."""
+        """Notify Raft that a snapshot is durable. A peer's snapshot has already been restored."""
         if is_install:
             self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
             self.raft.snapshot_installed(self._core.now, meta)
@@ -178,21 +180,21 @@ class Replica:
     # --- outputs ----------------------------------------------------------------------------------------------
 
     def take_settled(self) -> Sequence[Settled]:
-        """See `Group.take_settled`: what is committed is applied, if somebody here waits for any of it."""
+        """Apply committed entries if any proposal is pending here, and return the finished proposals."""
         if self._pending and (committed := self.raft.take_committed()):
             self.apply(committed)
         settled, self._core.settled = self._core.settled, []
         return settled
 
     def take_write(self) -> GroupWrite | None:
-        """See `Group.take_write`."""
+        """Return a follower's pending log write ahead of the other output; see `Group.take_write`."""
         persist, then_send = self.raft.take_write()
         if persist is not None:
             self._queue_write(persist, then_send)
         return self._core.log.take_write()
 
     def drain(self) -> tuple[Event, ...]:
-        """Carry over what the Raft replica wants done, until nothing that was just done has made more ready."""
+        """Process Raft's output until it produces no more, and return its events."""
         events: list[Event] = []
         while True:
             output = self.raft.take_output()
@@ -204,10 +206,10 @@ class Replica:
                 return tuple(events)
 
     def _absorb(self, output: Output) -> bool:
-        """What followers need first, while this replica leads; then what is committed, so that the write notes it.
+        """Process one Raft output, and return whether applying its entries made more output ready.
 
-        Returns:
-            Whether what was applied has made more ready.
+        Followers are served first, while this replica still leads. Entries are applied before the log write is queued,
+        so that the write carries the new commit index.
         """
         core = self._core
         is_more = False
@@ -240,7 +242,7 @@ class Replica:
         return is_more
 
     def apply(self, committed: Sequence[LogEntry]) -> bool:
-        """These, and what was left before; returns whether that has made more ready."""
+        """Apply any deferred entries and then `committed`. Return whether this made more output ready."""
         core = self._core
         was_blocked = core.is_blocked
         results = core.apply(committed)
@@ -284,19 +286,19 @@ class Replica:
         for entry, result in results:
             term, token = self._pending.pop(entry.index, (0, 0))
             if term:
-                # Another term's entry there means that leadership ended, and with it everything was settled.
+                # Another term's entry here would mean that leadership ended, which clears `_pending`.
                 assert term == entry.term, f"entry {entry.index} of term {term} was replaced while its leader led"
                 self._core.settled.append(Settled(token, entry.index, result))
 
     def _settle_all(self) -> None:
-        """Leadership is over: whoever waits has to ask the next leader what became of it."""
+        """Report all pending proposals as having an unknown outcome; their callers must ask the next leader."""
         self._core.settled += [Settled(token, index, None) for index, (_, token) in self._pending.items()]
         self._pending.clear()
 
-    # --- whose memory is known ----------------------------------------------------------------------
+    # --- registered Raft states ---------------------------------------------------------------------------------
 
     def _tell_facts(self) -> bool:
-        """Tell the Raft replica what the agreed state says of its peers' memories, if that is news; returns that."""
+        """Pass the members' registered store ids and boots to Raft, and return whether they changed."""
         core = self._core
         members = self.raft.configuration
         members_at = core.machine.members_at
@@ -320,10 +322,10 @@ class Replica:
         return is_news
 
     def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
-        """Restarts of peers that were in the log when this replica began count until they are applied or replaced.
+        """Add to `known` the peer boots that were in the log at startup and are not yet applied or overwritten.
 
-        What is committed is noted on the disk a moment later. Who died in that moment would else have forgotten a start
-        that he knew, and take the vote of a machine that was put back to before it.
+        The commit index is persisted with a delay. A node that crashed during that delay would otherwise forget a boot
+        that it had applied, and accept the vote of a peer that was rolled back to before that boot.
         """
         core = self._core
         self._starts_ahead = {
@@ -336,15 +338,15 @@ class Replica:
                 known[mark.node_id] = mark
 
     def _may_vote(self) -> bool:
-        """Whether this replica remembers what it promised. A founder is known to nobody yet.
+        """Return whether this replica may vote, which requires that it has not lost its earlier votes and entries.
 
-        Nor does whoever opened an epoch owe anybody an older promise: else a survivor that once had lost its log could
-        never go on without the others.
+        The founder may vote although it is not registered yet. So may a node that opened a new epoch, because its older
+        promises are void; otherwise a survivor that had once lost its log could never recover alone.
         """
         core = self._core
         mine = core.facts(core.me)
         if mine is None:
-            # A copied log that ends before the mesh was made has its founder for the only voter, and no term.
+            # A pulled log that ends before the mesh was created also lists the founder as sole voter, but has term 0.
             return core.log.mirror.acting.includes(core.me) and core.log.hard_state.term > 0
         if core.has_opened_epoch():
             return core.log.mirror.acting.includes(core.me)

@@ -1,4 +1,4 @@
-"""What a group's node gives to others: committed entries to observers, snapshots to whoever is far behind."""
+"""Serves committed entries to observers, and snapshots to peers that are far behind."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from mesh.machine import ASLEEP
 from mesh.names import MeshId, NodeId
 
 KEEP_S = 60.0
-"""An encoded snapshot that nobody asked for in this time is let go: it may be as large as the state itself."""
+"""An encoded snapshot is dropped after this long without a request, because it may be as large as the whole state."""
 
 BATCH_ENTRIES_MAX = 512
 BATCH_BYTES_MAX = 512 * 1024
 
 
 class OutgoingSnapshot:
-    """The state as bytes while someone is fetching it.
+    """An encoded snapshot, cached while peers fetch it.
 
-    It is taken from the state machine at its applied index, not read from the disk: that is newer, everything in it
-    is committed, and the disk is left alone.
+    It is taken from the state machine at its applied index. That is newer than the snapshot on disk, holds only
+    committed entries, and needs no disk read.
 
     Args:
-        take: Makes a snapshot of the present state.
-        piece_bytes: How much is given at a time.
+        take: Makes a snapshot of the current state.
+        piece_bytes: The chunk size.
     """
 
     def __init__(self, take: Callable[[], tuple[SnapshotMeta, bytes]], piece_bytes: int) -> None:
@@ -38,19 +38,19 @@ class OutgoingSnapshot:
 
     @property
     def index(self) -> int | None:
-        """Of the one that is being fetched."""
+        """The index of the snapshot being fetched, if any."""
         return None if self._kept is None else self._kept[0].index
 
     def piece(self, index: int, offset: int, *, at_least: int, now: float) -> Piece:
-        """The bytes from `offset` on of the snapshot at `index`, or the first ones of another if that is gone.
+        """Return the chunk at `offset` of snapshot `index`, or the first chunk of another snapshot if it is gone.
 
-        Whoever begins while another one fetches gets the same: a newer one would end what the other has begun.
+        Concurrent transfers share one snapshot, because taking a newer one would restart those in progress.
 
         Args:
-            index: Which; 0: any.
-            offset: Where to begin.
-            at_least: A snapshot from before this index is of no use: the log does not reach back to it.
-            now: The time.
+            index: The snapshot's index; 0 for any.
+            offset: The byte offset.
+            at_least: The lowest usable snapshot index, because the log reaches no further back.
+            now: The current time.
         """
         kept = self._kept
         if kept is None or kept[0].index < at_least or (offset == 0 and index not in (0, kept[0].index)):
@@ -64,7 +64,7 @@ class OutgoingSnapshot:
         return Piece(meta, offset, payload[offset:end], end >= len(payload))
 
     def drop_before(self, term: int) -> None:
-        """One of an older term is of no use to anybody."""
+        """Drop the cached snapshot if its term is older than `term`."""
         if self._kept is not None and self._kept[0].term < term:
             self._kept, self.drop_at = None, ASLEEP
 
@@ -74,7 +74,7 @@ class OutgoingSnapshot:
 
 
 def check_asker(request: PullRequest | PieceRequest, mesh_id: MeshId, epoch: int) -> None:
-    """Refuse who asks for another mesh's log, or comes from an epoch that is not ours yet.
+    """Refuse a pull request from another mesh, or from an epoch newer than this node's.
 
     Raises:
         RefusedError: `pull.foreign` or `pull.behind`.
@@ -96,18 +96,19 @@ def pull_answer(
     age_s: float,
     gap_term: int = 0,
 ) -> PullAnswer:
-    """What follows on the asker's last entry, as far as it is committed here.
+    """Return the locally committed entries that follow the requester's last entry.
 
-    Nobody is led past `gap_term` by entries: he would have the data that the mesh has gone on without. Who has applied
-    some in an older epoch is refused with `GAP`, and keeps that data in lost+found; who begins is given a snapshot.
+    Entries are never served across `gap_term`, because the requester would keep data that a recovery gave up. A
+    requester with entries from an older epoch is refused with `GAP` and moves that data to lost+found. One with an
+    empty log gets a snapshot.
 
     Raises:
-        RefusedError: `fenced.diverged`: the asker holds another entry there. Both cannot be the mesh's history.
+        RefusedError: `fenced.diverged`: the requester has a different entry at that index.
     """
     after = request.after_index
     if after > applied and request.epoch < epoch:
         raise _diverged(f"entry {after} was not committed in epoch {epoch_number(epoch)}")
-    is_before_gap = request.after_term < gap_term and epoch_of(gap_term) <= epoch  # else that is not durable yet
+    is_before_gap = request.after_term < gap_term and epoch_of(gap_term) <= epoch  # else the gap is not durable yet
     if is_before_gap and after and request.epoch < epoch_of(gap_term):
         raise _diverged(
             f"epoch {epoch_number(epoch_of(gap_term))} was recovered without some data of the previous epoch", GAP
@@ -117,7 +118,7 @@ def pull_answer(
     if not use_snapshot and after <= applied:
         ours = log.term_at(after)
         if ours is None:
-            use_snapshot = True  # cut just there: what follows would do for another history as well
+            use_snapshot = True  # compacted at exactly this index, so the terms cannot be compared
         elif ours != request.after_term:
             raise _diverged(f"entry {after} is of term {ours} here and of term {request.after_term} there")
         else:

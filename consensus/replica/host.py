@@ -1,8 +1,7 @@
-"""The trio shell of all groups of a node: one loop, one writer, one fsync a batch.
+"""The trio driver for all Raft groups of a node, with one loop, one log writer and one fsync per batch.
 
-It wakes at the groups' deadlines and when something was fed to one, carries out what their outputs list, and decides
-nothing. Three tasks: the loop; the writer (`log_writer`); the saver of snapshots, which are long and must not hold up a
-vote.
+The host wakes at the groups' deadlines and on input, and performs their outputs. It makes no protocol decisions. The
+loop, the log writer and the snapshot saver are separate tasks, so that a slow snapshot never delays a vote.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ ROUND_TRIP_S_MAX = 0.5
 ROUND_TRIP_EVERY_S = 2.0
 
 TURNS_MAX = 4
-"""So often is what was done looked at again for what follows from it, before the loop turns."""
+"""Most rounds of processing the groups' outputs before yielding to the event loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,32 +53,32 @@ class HostStatistics:
     messages_forged: int
     pulls_served: int
     lag_ms_max: int
-    stood_still: int  # how often, for longer than `GroupConfig.stall_s`
+    stood_still: int  # number of event-loop stalls longer than `GroupConfig.stall_s`
     read_only: bool
 
 
 @dataclass(slots=True)
 class Seat:
-    """A group on its host, and whose it is there."""
+    """A Raft group registered with the host, and the callbacks of its owner."""
 
     number: int
     group: Group
-    listener: Callable[[GroupOutput], None]  # told each output after the host has taken its own parts of it
-    settler: Callable[[Sequence[Settled]], None]  # told the ends of proposals that are known ahead of an output
-    herald: Callable[[], None]  # called before anything of it leaves this node
-    sources: Callable[[], Sequence[NodeId]]  # the trusted peers that its log could be copied from now
-    settle: Callable[[], Awaitable[None]]  # makes durable what a snapshot leaves out; may raise NoSpace
+    listener: Callable[[GroupOutput], None]  # receives each output after the host has handled its messages and write
+    settler: Callable[[Sequence[Settled]], None]  # receives proposal outcomes that are known ahead of an output
+    herald: Callable[[], None]  # called before any message or result of the group leaves this node
+    sources: Callable[[], Sequence[NodeId]]  # the trusted peers from which the log can be pulled now
+    settle: Callable[[], Awaitable[None]]  # checkpoints the state files, which snapshots omit; may raise NoSpace
     applied: int = 0
 
 
 class Host:
-    """Runs groups over one log. A group that sleeps costs nothing here: only those are looked at that were fed.
+    """Runs Raft groups over one shared log. A sleeping group costs nothing until it receives input.
 
     Args:
-        store: The log; the host's own from now on.
-        snapshots: Of the groups' state machines.
-        peers: How messages travel.
-        server: Where the methods of this module are registered.
+        store: The log store; the host takes ownership of it.
+        snapshots: Stores the groups' snapshots.
+        peers: Sends messages to other nodes.
+        server: Where the RPC methods are registered.
         stall_s: See `GroupConfig`.
     """
 
@@ -90,8 +89,8 @@ class Host:
         self.snapshots = snapshots
         self._peers = peers
         self._seats: dict[int, Seat] = {}
-        self._timed: dict[int, Seat] = {}  # all that have a deadline, and some more
-        self._fed: dict[int, Seat] = {}  # and not looked at since
+        self._timed: dict[int, Seat] = {}  # a superset of the groups that have a deadline
+        self._fed: dict[int, Seat] = {}  # groups that received input since their output was last taken
         self._sleep = Sleep()
         self._now = reader()
         self._pulls = Pulls(peers, server, group=self._group, wake=self.wake)
@@ -99,7 +98,8 @@ class Host:
         self._writer = LogWriter(store, self)
         self._saves: list[tuple[Seat, SaveSnapshot]] = []
         self._save_wanted = trio.Event()
-        # Of the saver: the 40 that all others share may be unpacking apps, or asking for names that nobody knows.
+        # The snapshot saver has its own limiter, because trio's 40 shared threads may all be unpacking apps or waiting
+        # for DNS.
         self._threads = trio.CapacityLimiter(1)
         self._measured_at = 0.0
         self._unsent = self._forged = 0
@@ -107,11 +107,11 @@ class Host:
         self._stood_still = 0
         self._stall_s = stall_s
         self._slowness = Slowness(stall_s)
-        self._failure: Exception | None = None  # of a group, met while a message was taken
+        self._failure: Exception | None = None  # a fatal error raised outside the loop, for `run` to re-raise
         server.register(MESSAGE, self._take_message)
 
     def add(self, seat: Seat) -> None:
-        """Run this group, from `run` on or from now on."""
+        """Add a group, either before `run` or while the host is running."""
         assert seat.number not in self._seats, f"group {seat.number} runs already"
         seat.applied = seat.group.machine.applied
         self._seats[seat.number] = seat
@@ -119,7 +119,7 @@ class Host:
             self.refresh_sources(seat.number)
 
     def wake(self, number: int = LEDGER_GROUP) -> None:
-        """Something was fed to this group: look at it soon; of a batch, when all of it was fed."""
+        """Schedule processing of a group that received input; during a message batch, at the end of that batch."""
         self._fed[number] = self._timed[number] = self._seats[number]
         self._look_soon()
 
@@ -128,7 +128,7 @@ class Host:
             self._sleep.wake()
 
     def refresh_sources(self, number: int = LEDGER_GROUP) -> None:
-        """Members or links changed: tell the group whom it can copy from."""
+        """Update the peers that a group can pull from, after members or links changed."""
         seat = self._seats[number]
         seat.group.set_sources(trio.current_time(), seat.sources())
         self.wake(number)
@@ -184,7 +184,7 @@ class Host:
                 elif seat.group.next_deadline() <= now:
                     seat.group.tick(now)
                     self._fed[number] = seat
-                elif number == LEDGER_GROUP:  # it never sleeps, and takes some snapshots when time has passed
+                elif number == LEDGER_GROUP:  # it never sleeps, and has time-based snapshots
                     self._fed[number] = seat
             if self._fed:
                 self._go_on()
@@ -200,7 +200,10 @@ class Host:
         return first
 
     def _hurry(self) -> None:
-        """What others wait for after a message or a write; and when that has left this node, `_look` at all else."""
+        """Do the urgent work after a message or write: deliver proposal results and start followers' log writes.
+
+        The remaining output is processed by `_look`, after the replies have been sent.
+        """
         if self._failure is not None:
             return
         has_write = False
@@ -221,16 +224,16 @@ class Host:
             self._look_soon()
 
     def _look(self) -> None:
-        """What the loop would do, without a turn of it.
+        """Process the groups' outputs directly, without waiting for an event-loop iteration.
 
-        What has to stop this node is the loop's to raise: the link that brought it would take it for a fault of its
-        peer, and the node would go on without the entry that it could not read or apply.
+        Errors are passed to the host's loop, which stops the node. If they were raised here, the calling link would
+        blame its peer, and the node would continue without the entry that it could not read or apply.
         """
         if self._failure is not None:
             return
         try:
             self._go_on()
-        except Exception as error:  # a bug, too: whoever proposes would answer 500, and the node go on half changed
+        except Exception as error:  # even a bug: else the proposer returns 500 and the node runs on half-updated
             self.end_with(error)
         else:
             self._peers.batch.last(self._mind_time)
@@ -239,7 +242,7 @@ class Host:
         self._sleep.move(self._due())
 
     def end_with(self, error: Exception) -> None:
-        """Have `run` raise this."""
+        """Stop the host by making `run` raise `error`."""
         self._failure = error
         self._sleep.wake()
 
@@ -261,7 +264,7 @@ class Host:
                 self._fed[seat.number] = seat
 
     def _measure(self, now: float) -> None:
-        """Tell the groups how far their voters are."""
+        """Give each active group the round-trip time to its farthest voter."""
         self._measured_at = now
         for seat in self._timed.values():
             seat.group.set_round_trip(max(map(self._round_trip_s, seat.group.configuration.all_voters()), default=0.0))
@@ -273,7 +276,7 @@ class Host:
         return trip_s if trip_s < legs * ROUND_TRIP_S_MAX else 0.0
 
     def _go_on(self) -> None:
-        """Carry out what the groups want done: first what others wait for, then the disk's part, then the rest."""
+        """Perform the groups' outputs: messages first, then disk writes, then everything else."""
         outputs: list[tuple[Seat, GroupOutput]] = []
         for _ in range(TURNS_MAX):
             has_said = False
@@ -292,17 +295,17 @@ class Host:
                     self._fed[number] = seat
                 outputs.append((seat, output))
                 has_said = has_said or bool(said or output.send)
-            self._note_written(self._writer.begin(may_wait=not has_said))  # who waits for others' disks has time
+            self._note_written(self._writer.begin(may_wait=not has_said))  # no rush while waiting for peers' disks
             if not self._fed:
                 break
         else:
-            self._sleep.wake()  # it is others' turn
+            self._sleep.wake()  # let other tasks run
         for seat, output in outputs:
             self._perform(seat, output)
 
     def _say(self, seat: Seat, said: Sequence[Outgoing]) -> None:
         seat.herald()
-        to: list[NodeId] = []  # followers that are equally far get the same envelope: it is encoded once
+        to: list[NodeId] = []  # followers at the same index share an envelope, which is encoded once
         for following, outgoing in enumerate(said, 1):
             to.append(outgoing.to)
             if following == len(said) or said[following].envelope is not outgoing.envelope:
@@ -311,7 +314,7 @@ class Host:
 
     def _perform(self, seat: Seat, output: GroupOutput) -> None:
         seat.herald()
-        seat.listener(output)  # it may have answers that somebody waits for
+        seat.listener(output)  # first, because callers may be waiting for its results
         if output.save is not None:
             self._saves.append((seat, output.save))
             self._save_wanted.set()
@@ -324,7 +327,7 @@ class Host:
     # --- the disk ---------------------------------------------------------------------------------------------
 
     def written(self, groups: Iterable[int]) -> None:
-        """See `LogUser`, of which this is one."""
+        """Notify these groups that their log writes are durable; see `LogUser`."""
         with self._peers.batch:
             self._note_written(groups)
             if self._fed:
@@ -361,9 +364,9 @@ class Host:
                 await self._save_snapshot(*self._saves.pop(0))
 
     async def _save_snapshot(self, seat: Seat, save: SaveSnapshot) -> None:
-        """A call of its own: what it knows is forgotten with it, and a snapshot may be as large as all of the state."""
+        """Checkpoint the state files and save one snapshot. Returning frees the payload, which may be very large."""
         try:
-            await seat.settle()  # before one from elsewhere, too: it may find here what it leaves out
+            await seat.settle()  # also for a peer's snapshot, which may rely on the local state files
             told = seat.number, save.meta, save.payload
             await trio.to_thread.run_sync(self.snapshots.save, *told, limiter=self._threads)
         except NoSpace:
@@ -375,7 +378,7 @@ class Host:
     # --- the network ------------------------------------------------------------------------------------------
 
     def _take_message(self, caller: Caller, envelope: Envelope) -> None:
-        """Feed a group; see `_look` for what becomes of its errors."""
+        """Deliver a Raft message to its group. An error from the group stops the node, as in `_look`."""
         seat = self._seats.get(envelope.group)
         if envelope.sender.node_id != caller.node_id or seat is None:
             self._forged += 1
@@ -393,8 +396,8 @@ class Host:
                 if not self._peers.batch.later(self._hurry):
                     self._sleep.wake()
             elif not seat.group.is_leader and self._sleep.ends_soon:
-                # A heartbeat draws another election timeout; an answer moves no timer. Should the new one end before
-                # the last, it is held at the last one's end, which is no later than the longest.
+                # A heartbeat draws a new election timeout; a reply moves no timer. If the new timeout ends before the
+                # old one, it fires at the old deadline, which is still within the maximum.
                 self._sleep.move(self._due())
 
     async def _follow_links(self) -> None:

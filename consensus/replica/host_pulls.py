@@ -1,4 +1,4 @@
-"""How the groups of a host copy committed logs from peers, and give their own: the shell of `pull`."""
+"""The RPC client and server for pulling committed logs; the I/O side of `consensus.replica.pull`."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Lan
 
 
 class Pulls:
-    """Of all groups of a node.
+    """Sends and serves log pull requests for all Raft groups of a node.
 
     Args:
-        peers: Who is asked.
-        server: Where the methods are registered.
-        group: The one of this number; raises MissingError if it does not run here.
-        wake: Has the host look at a group.
+        peers: Sends requests to other nodes.
+        server: Where the RPC methods are registered.
+        group: Returns a group by number; raises MissingError if it does not run here.
+        wake: Makes the host process a group's output.
     """
 
     def __init__(
@@ -33,18 +33,18 @@ class Pulls:
         self._peers = peers
         self._group = group
         self._wake = wake
-        self._moved: dict[int, trio.Event] = {}  # of the groups at which somebody's question is open
+        self._moved: dict[int, trio.Event] = {}  # for each group with a waiting long poll
         self.served = 0
         server.register(PULL_LOG, self._serve_pull)
         server.register(PULL_PIECE, self._serve_piece)
 
     def note_applied(self, number: int) -> None:
-        """Whoever waits for more of this group looks at his question again."""
+        """Wake the long polls that wait for new entries of this group."""
         if (moved := self._moved.pop(number, None)) is not None:
             moved.set()
 
     async def ask(self, group: Group, pull: Pull) -> None:
-        """Ask a peer for what it has, and tell the group."""
+        """Send a pull request to a peer, and pass the response or failure to the group."""
         deadline = trio.current_time() + pull.timeout_s
         try:
             answer: PullAnswer | Piece
@@ -58,7 +58,7 @@ class Pulls:
             group.pull_answered(trio.current_time(), pull.number, answer)
 
     async def _serve_pull(self, caller: Caller, request: PullRequest) -> PullAnswer:
-        """Answer with what follows; wait for it as long as the asker likes, unless this copy is out of touch itself."""
+        """Serve a long poll for new entries. Reply immediately if this node has lost contact with the leader."""
         group = self._group(request.group)
         self.served += 1
         until = min(caller.deadline, trio.current_time() + request.wait_ms / 1000)

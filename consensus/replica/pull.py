@@ -1,11 +1,10 @@
-"""Copying the committed log from any peer: what observers live on.
+"""The protocol by which observers pull the committed log from any peer.
 
-An observer is in no Raft configuration, so the leader's work does not grow with their number. It asks one peer at a
-time for what follows on its own last entry; the peer answers at once if it has something, else when it has, or when
-the waiting time is over. Whatever is answered is committed, so it can be taken from anybody who is trusted, and asked
-for twice.
+Observers are not in the Raft configuration, so they add no work for the leader. An observer long-polls one peer at a
+time for the entries after its own last one. Responses hold only committed entries, so any trusted peer can serve them
+and requests can be repeated.
 
-`Puller` decides whom to ask and when; it neither sends nor writes.
+`Puller` decides which peer to ask and when; it does no I/O.
 """
 
 from __future__ import annotations
@@ -22,27 +21,28 @@ from mesh.versioned import Codec, Limits
 PULL = Codec(Limits(total_bytes_max=1024 * 1024 + 64 * 1024, bytes_max=1024 * 1024))
 
 PIECE_BYTES = 256 * 1024
-"""Of a snapshot; small, so that it shares a thin link with entries and heartbeats."""
+"""Snapshot chunk size; small, so that entries and heartbeats still get through on a slow link."""
 
 WAIT_S = 5.0
-"""How long a peer may keep a question open. Each of its answers also says how old the copy is."""
+"""How long a peer may hold a long poll. Every response also reports how stale that peer is."""
 
 ANSWER_S = 3.0
-"""How much later than its waiting time an answer may come."""
+"""Time allowed for a pull response, on top of the long poll's wait."""
 
 LOOK_AROUND_S = 1.0
-"""How often a replica without a leader asks one of its peers, the next one each time; and an observer, when all that
-it can ask are out of touch."""
+"""Interval for polling peers in rotation, by a replica without a leader or an observer whose sources are all stale."""
 
 NEVER_MS = 2**53
-"""The `heard_ms_ago` of a copy that has not heard of a leader since its start."""
+"""The `heard_ms_ago` of a node that has not heard of a leader since boot."""
 
 STALE_S = 2 * WAIT_S
-"""A copy that heard of a leader so long ago is no better than ours: two that copy from each other learn nothing. A
-copy of a copy may be two waiting times old and alive."""
+"""A peer that last heard of a leader this long ago is a stale source, as when two observers pull from each other.
+
+A healthy node two hops from the leader can lag by two long polls.
+"""
 
 GAP = "fenced.gap"
-"""A refusal: no entries lead from the asker's state to the group's, which has gone on without some of its data."""
+"""Error code: the requester cannot catch up from the log, because a recovery gave up some of the group's data."""
 
 BACKOFF_S_MIN, BACKOFF_S_MAX = 0.1, 2.0
 SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
@@ -51,7 +51,7 @@ SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 @PULL.message("pull.request")
 @dataclass(frozen=True, slots=True)
 class PullRequest:
-    """What follows on this entry? Index 0: everything."""
+    """Requests the committed entries after the given index and term; index 0 requests all of them."""
 
     mesh_id: MeshId
     group: int
@@ -74,14 +74,14 @@ class PieceRequest:
 @PULL.message("pull.answer")
 @dataclass(frozen=True, slots=True)
 class PullAnswer:
-    """Committed entries, or the word that they are compacted; and what the answering copy knows of the group."""
+    """Committed entries, or a flag that a snapshot is needed, with the responder's view of the group."""
 
     epoch: int
     commit: int
     leader: NodeId | None
     term: int
     configuration: Configuration
-    heard_ms_ago: int  # since this copy last heard, through however many others, from a leader
+    heard_ms_ago: int  # since the responder last heard from a leader, directly or through other nodes
     entries: tuple[LogEntry, ...]
     use_snapshot: bool
 
@@ -89,8 +89,11 @@ class PullAnswer:
 @PULL.message("pull.piece")
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Of a snapshot. A node that lacks a file of the state gives an empty one, which only says what is committed:
-    the asker may have those entries, and be the last who can make that file."""
+    """One chunk of a snapshot.
+
+    A node that lacks a state file sends an empty chunk, which only reports what is committed. The requester may have
+    those entries, and be the last node that can rebuild the file.
+    """
 
     meta: SnapshotMeta
     offset: int
@@ -100,7 +103,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class Pull:
-    """Ask this peer; then `Puller.answered` or `Puller.failed` with the same number."""
+    """A pull request for the driver to send. Report its outcome to `Puller.answered` or `Puller.failed` by `number`."""
 
     number: int
     to: NodeId
@@ -115,14 +118,14 @@ class PulledSnapshot:
 
 
 class Puller:
-    """Asks one peer at a time, the one that answered last as long as it answers.
+    """Schedules log pull requests, one at a time, and stays with the same peer while it responds.
 
     Args:
-        mesh_id: Whose ledger.
-        group: Which group.
-        epoch: The one that the log is in by now. Who names an older one may be told to give up his log.
-        position: Index and term of the last entry here that is durable and committed.
-        rng: For jitter and for whom to ask first.
+        mesh_id: This node's mesh.
+        group: The group number.
+        epoch: Returns the log's current epoch. Sending an outdated one could get this node fenced.
+        position: Returns the index and term of the last local entry that is durable and committed.
+        rng: For jitter and the choice of the first peer.
     """
 
     def __init__(
@@ -148,12 +151,12 @@ class Puller:
         self._running = False
         self._patient = True
         self._stale_answers = 0  # in a row
-        self._in_vain = 0  # questions in a row that brought nothing from anybody who is in touch
-        self.in_vain = False  # so it was with all sources, and with everybody asked since
+        self._in_vain = 0  # consecutive requests that failed or reached a stale peer
+        self.in_vain = False  # every source failed or was stale, and none has recovered since
         self._pieces: bytearray | None = None  # a snapshot is being fetched
         self._meta: SnapshotMeta | None = None
         self._due: Pull | None = None
-        self._last: NodeId | None = None  # who was asked last
+        self._last: NodeId | None = None  # the peer that was asked last
 
     @property
     def is_running(self) -> bool:
@@ -161,13 +164,13 @@ class Puller:
 
     @property
     def is_fetching(self) -> bool:
-        """Whether a snapshot is on its way."""
+        """Whether a snapshot transfer is in progress."""
         return self._pieces is not None
 
     def set_sources(self, sources: Sequence[NodeId], now: float) -> None:
-        """The peers that could be asked now; whom we ask stays first while it is among them."""
+        """Set the peers to pull from. The current peer stays first while it is among them."""
         if self._pieces is not None and self._last is not None:
-            sources = [*sources, self._last]  # who has offered a snapshot may be the only one to have it
+            sources = [*sources, self._last]  # the peer that offered a snapshot may be the only one that has it
         fresh = sorted(set(sources) - set(self._sources))
         self._rng.shuffle(fresh)
         self._sources = [node for node in self._sources if node in sources] + fresh
@@ -177,26 +180,26 @@ class Puller:
             self._next_at = now
 
     def start(self, now: float, *, patient: bool = True) -> None:
-        """Begin to ask. Not patient: an answer without entries comes at once, and the next question later."""
+        """Start pulling: with long polls if `patient`, else with periodic requests that return immediately."""
         self._patient = patient
         if not self._running:
             self._running = True
             self._next_at = now
 
     def hurry(self, now: float) -> None:
-        """If nothing is asked at present, ask now."""
+        """Send the next pull request now, unless one is in flight."""
         if self._running and self._asked is None:
             self._next_at = now
 
     def stop(self) -> None:
-        """Ask no more; an answer on its way will be of no use."""
+        """Stop pulling, and ignore any response that is in flight."""
         self._running = False
         self._asked = self._due = None
         self._answer_until = self._next_at = ASLEEP
         self._drop_pieces()
 
     def rest(self) -> None:
-        """`stop`, and begin with another peer next time: the one that has not answered yet may never do so."""
+        """Stop pulling, and start with another peer next time, because the current one may never respond."""
         if self._asked is not None:
             self._put_last(self._asked.to)
         self.stop()
@@ -205,21 +208,21 @@ class Puller:
         return min(self._answer_until, self._next_at)
 
     def tick(self, now: float) -> None:
-        """Give up on an answer that is late; ask if it is time."""
+        """Time out an overdue request, and issue the next one if it is due."""
         if self._asked is not None and now >= self._answer_until:
             self._forget(now)
         if self._asked is None and now >= self._next_at:
             self._ask(now)
 
     def take(self) -> Pull | None:
-        """The question to be asked now, once."""
+        """Return the pull request to send, at most once."""
         due, self._due = self._due, None
         return due
 
     def answered(self, now: float, number: int, answer: PullAnswer | Piece) -> PullAnswer | PulledSnapshot | None:
-        """An answer came. Returns what is to be taken into the log: entries, or a whole snapshot.
+        """Handle a response, and return the entries or complete snapshot to store, if any.
 
-        The next question is not asked before `go_on`, so that nothing is asked twice while it is being written.
+        The next request waits for `go_on`, so that entries are not requested again while they are being written.
         """
         if self._asked is None or number != self._asked.number:
             return None
@@ -239,7 +242,7 @@ class Puller:
         return self._take_piece(now, answer)
 
     def go_on(self, now: float) -> None:
-        """What was answered is durable; ask for what follows."""
+        """Schedule the next request, now that the last response is durable."""
         if self._running and self._asked is None and self._next_at == ASLEEP:
             all_stale = self._stale_answers >= max(1, len(self._sources))
             self._next_at = now if self._patient and not all_stale else now + LOOK_AROUND_S
@@ -247,17 +250,17 @@ class Puller:
                 self._put_last(self._last)
 
     def failed(self, now: float, number: int) -> None:
-        """No answer, or a refusal."""
+        """Handle a request that timed out or was refused."""
         if self._asked is not None and number == self._asked.number:
             self._forget(now)
 
     def ask_for_all(self, now: float, number: int) -> None:
-        """It was refused for where this log stands: ask the same peer as one who has nothing."""
+        """Repeat a request from index 0 to the same peer, after it refused this log's position."""
         if self._asked is not None and number == self._asked.number:
             self._ask(now, for_all=True)
 
     def _judge(self, source: NodeId, answer: PullAnswer) -> None:
-        """Ask another one next, if this one has nothing and is out of touch itself."""
+        """Switch to another peer if this one has no new entries and has lost contact with the leader."""
         has_news = bool(answer.entries) or answer.use_snapshot
         if has_news or answer.heard_ms_ago <= STALE_S * 1000:
             self._stale_answers = self._in_vain = 0
@@ -279,7 +282,7 @@ class Puller:
     def _take_piece(self, now: float, piece: Piece) -> PulledSnapshot | None:
         pieces = self._pieces
         if pieces is None or (self._meta not in (None, piece.meta)) or piece.offset != len(pieces):
-            self._drop_pieces()  # another snapshot than the one begun: ask anew what follows on our entry
+            self._drop_pieces()  # the peer switched snapshots: start over from our last entry
             self._next_at = now
             return None
         self._meta = piece.meta
@@ -300,7 +303,7 @@ class Puller:
         self._number += 1
         self._next_at = ASLEEP
         index, term = (0, 0) if for_all else self._position()
-        # One that is out of touch is not worth waiting for before all others were asked.
+        # Do not long-poll a possibly stale peer until all the others have been tried.
         is_looking_around = 0 < self._stale_answers < len(self._sources)
         wait_s = WAIT_S if self._patient and not is_looking_around else 0.0
         request: PullRequest | PieceRequest
@@ -315,7 +318,7 @@ class Puller:
         self._answer_until = now + wait_s + ANSWER_S
 
     def _forget(self, now: float) -> None:
-        """Whom we asked is of no use at the moment: the others first, and not at once."""
+        """Abandon the current request, move its peer to the end of the list, and back off."""
         assert self._asked is not None
         asked, self._asked = self._asked, None
         self._note_in_vain()

@@ -1,6 +1,6 @@
-"""What the shells around a group need of links, so that they do not care which group's they are.
+"""RPC interfaces that let the same driver code serve any Raft group.
 
-The ledger's are given `Peers` and the `RpcServer` themselves; those of any other group, `groups.calls.GroupCalls`.
+The cluster-state group uses `Peers` and `RpcServer` directly; other groups use `consensus.groups.calls.GroupCalls`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from mesh.names import NodeId
 
 
 class Asking(Protocol):
-    """See `mesh.peers.peers.Peers`."""
+    """The RPC client methods that a group's drivers need; see `mesh.peers.peers.Peers`."""
 
     batch: Batch
 
@@ -26,7 +26,7 @@ class Asking(Protocol):
 
 
 class Answering(Protocol):
-    """See `mesh.rpc.server.RpcServer`."""
+    """The RPC server methods that a group's drivers need; see `mesh.rpc.server.RpcServer`."""
 
     def register(
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]

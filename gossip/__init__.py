@@ -1,6 +1,5 @@
-"""Who is there, and how they are: SWIM with Lifeguard, and each node's signed record.
+"""Failure detection with SWIM and Lifeguard, and dissemination of each node's signed status record.
 
-Entry classes: `swim.Swim` (the machine), `service.Gossip` (its trio shell: publish, view, watch, why).
-
-It observes and tells; it must never move data, place an app or decide who is a member.
+Entry points: `gossip.swim.Swim` (the I/O-free state machine) and `gossip.service.Gossip` (which runs it on trio).
+Gossip only observes and reports. It must never move data, place an app or decide membership.
 """

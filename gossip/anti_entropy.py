@@ -1,8 +1,8 @@
-"""Push-pull: two nodes compare what they know by digests, and exchange whole facts where they differ.
+"""Push-pull anti-entropy: two nodes compare digests of their member states and exchange the states that differ.
 
-The asking side runs a `Conversation`, one request and one reply at a time; the answering side keeps no state. The
-usual conversation is one call with 16 bytes. Facts a side lacks because its ledger lacks the member are not sent:
-only ids in both are compared.
+The initiator runs a `Conversation`, one request and one reply at a time; the responder is stateless. When both nodes
+agree, which is the usual case, the exchange is one RPC with a 16-byte hash. Only members that are in both nodes'
+cluster state are compared or sent.
 
 Source: anti-entropy of "Epidemic Algorithms" (PODC'87) §1.3; push-pull of memberlist, which sends all states each time.
 """
@@ -37,22 +37,22 @@ PAGE_DIGESTS_MAX = 500
 """Members compared in one call: 500 × 60 B stays under the 64 KiB of a control message."""
 
 REPLY_BYTES_MAX = 40 * 1024
-"""Of facts in one message; a record has up to 4 KiB."""
+"""Byte budget for the member states in one push-pull message. One node record takes up to 4 KiB."""
 
 FETCH_MAX = 64
 CONVERSATION_CALLS_MAX = 256
-"""A peer that keeps a conversation going for ever is broken; 10,000 members with all records need fewer."""
+"""RPC limit per exchange, to stop a broken peer. A full sync of 10,000 members and their records needs fewer."""
 
 
 class Knowledge:
-    """All facts of this node, its own included, seen as digests and as wire facts."""
+    """The local gossip state of all members, including this node, as digests and `MemberFacts` for push-pull."""
 
     def __init__(self, members: Members, records: RecordBook, presence: Presence) -> None:
         self._members = members
         self._records = records
         self._presence = presence
         self.pages_full = 0
-        """How often there was more to tell than a message holds."""
+        """Number of times that the member states to send did not fit in one message."""
 
     def ids(self) -> list[NodeId]:
         return sorted([member.node_id for member in self._members] + [self._members.me])
@@ -69,7 +69,7 @@ class Knowledge:
         return FactsDigest(node_id, incarnation, weight, record_boot, record_version)
 
     def summary(self) -> bytes:
-        """Equal on two sides that know the same of the same members."""
+        """Return a 16-byte hash of all member digests. Nodes with the same gossip state get the same hash."""
         total = hashlib.blake2b(digest_size=16)
         for node_id in self.ids():
             total.update(repr(self.digest(node_id)).encode())
@@ -80,13 +80,13 @@ class Knowledge:
         return MemberFacts(node_id, self.statement(node_id), None if held is None else held.signed)
 
     def page(self, node_ids: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
-        """The facts of the first of these, as many as a message holds."""
+        """Return the states of as many of `node_ids`, in order, as fit in one message."""
         facts = within(REPLY_BYTES_MAX, map(self.facts, node_ids))
         self.pages_full += len(facts) < len(node_ids)
         return facts
 
     def better(self, theirs: FactsDigest) -> MemberFacts | None:
-        """What we know better than they do."""
+        """Return the parts of a member's local state that are newer than the peer's digest, or None."""
         node_id = theirs.node_id
         statement = self.statement(node_id)
         if rank(statement) <= (theirs.incarnation, theirs.weight):
@@ -98,7 +98,7 @@ class Knowledge:
         return None if statement is None and record is None else MemberFacts(node_id, statement, record)
 
     def worse(self, theirs: FactsDigest) -> bool:
-        """Whether they know something better than we do."""
+        """Return whether the peer's digest shows a newer liveness state or record than the local one."""
         return rank(self.statement(theirs.node_id)) < (theirs.incarnation, theirs.weight) or (
             self._records.version(theirs.node_id) < (theirs.record_boot, theirs.record_version)
         )
@@ -107,7 +107,7 @@ class Knowledge:
         return node_id == self._members.me or node_id in self._members
 
     def answer(self, request: PushPull, merge: Callable[[MemberFacts], None]) -> PushPullReply:
-        """The answering side of every call."""
+        """Handle one push-pull request from a peer and return the reply."""
         match request.step:
             case CompareAll(summary=summary):
                 return PushPullReply(Compared(summary == self.summary()))
@@ -144,11 +144,11 @@ class Knowledge:
 
 
 class Conversation:
-    """The asking side: `request` is what to send next, None when all is said.
+    """The initiator's side of a push-pull exchange. `request` is the next request to send, or None when finished.
 
     Args:
-        wanted: Fetch these members' facts only; empty: compare everything.
-        merge: Takes each fact that is learned.
+        wanted: Fetch only these members' states. If empty, compare all members.
+        merge: Called with each member state received.
     """
 
     def __init__(
@@ -158,15 +158,15 @@ class Conversation:
         self._merge = merge
         self._to_fetch = list(wanted)
         self._to_push: list[NodeId] = []
-        self._after: str | None = None  # compared up to here; None: no page yet
+        self._after: str | None = None  # the last node id compared; None before paging starts
         self._calls = 0
         self.request: PushPull | None = self._fetch() if wanted else PushPull(CompareAll(knowledge.summary()))
 
     def receive(self, reply: PushPullReply) -> None:
-        """Take the reply to `request` and have the next one.
+        """Process the peer's reply to `request`, and set `request` to the next one.
 
         Raises:
-            ProtocolError: The reply does not fit; the conversation is over.
+            ProtocolError: The reply does not match the request. This ends the exchange.
         """
         asked, self.request = self.request, None
         self._calls += 1
@@ -215,14 +215,14 @@ class Conversation:
 
 
 def size_of(facts: MemberFacts) -> int:
-    """Bytes that these facts take in a message, rounded up."""
+    """Return an upper estimate of the encoded size of one member's state, in bytes."""
     statement = 0 if facts.statement is None else len(GOSSIP.encode(facts.statement))
     record = 0 if facts.record is None else len(facts.record.record) + 128
     return 48 + statement + record
 
 
 def within(budget_bytes: int, facts: Iterable[MemberFacts]) -> tuple[MemberFacts, ...]:
-    """The first of the facts that fit; at least one, or nothing would ever move."""
+    """Return the longest prefix of `facts` that fits the budget, but at least one item, to ensure progress."""
     taken: list[MemberFacts] = []
     for fact in facts:
         budget_bytes -= size_of(fact)

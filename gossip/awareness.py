@@ -1,7 +1,7 @@
-"""Local health: how far a node trusts its own observations.
+"""Lifeguard's local health score: how much a node trusts its own failure detector.
 
-Intuition: a node that misses acks from everybody is more likely slow itself than alone among the dead. Every sign of
-that makes all of its timeouts longer; every ack makes them shorter again.
+A node that misses acks from all members is more likely to be slow than to be the only survivor. Each sign of local
+slowness lengthens its timeouts, and each ack shortens them.
 
 Source: Lifeguard (DSN'18) §III.A (local health multiplier).
 """
@@ -10,10 +10,10 @@ from __future__ import annotations
 
 
 class Awareness:
-    """A score from 0 (healthy) to `limit`; timeouts are multiplied by score + 1.
+    """The local health score, from 0 (healthy) to `limit`. Probe timeouts are multiplied by score + 1.
 
     Args:
-        start: Where a newcomer begins: it doubts itself before it has proof of the contrary.
+        start: The initial score. A starting node assumes that it is slow until acks show otherwise.
         limit: The worst score.
     """
 
@@ -30,5 +30,5 @@ class Awareness:
         return self._score + 1
 
     def note(self, change: int) -> None:
-        """Take a sign of health: -1 a probe was acked; +1 we were accused, lagged, or a probe failed without nacks."""
+        """Adjust the score: -1 for an acked probe; positive if this node was suspected, paused, or missed nacks."""
         self._score = max(0, min(self._limit, self._score + change))

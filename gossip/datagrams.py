@@ -1,6 +1,6 @@
-"""The UDP socket: many datagrams a wake-up, never a wait in a send.
+"""The gossip UDP socket, with batched reads and non-blocking sends.
 
-Measured: draining up to 64 datagrams a wake-up takes 650,000 a second, one await each 80,000.
+Measured: reading up to 64 datagrams per wake-up handles 650,000 per second; one await per datagram handles 80,000.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from mesh.errors import UsageError
 from mesh.transports.address import parse_address
 
 DRAIN_MAX = 64
-"""Datagrams taken before the other tasks get their turn."""
+"""Maximum number of datagrams read before yielding to other tasks."""
 
 READ_BYTES = 2048
-"""Of one datagram; what is longer than our own limit is cut off here and then fails to open."""
+"""Receive buffer size for one datagram. A longer datagram is truncated and then fails authentication."""
 
 LOOKUPS_MAX = 8
 NAMES_MAX = 1024
@@ -33,7 +33,7 @@ NAME_KEPT_S = 5.0
 class DatagramStatistics:
     received: int
     sent: int
-    unsent: int  # no room, no route, no such host
+    unsent: int  # full send buffer, no route, or unknown host
 
 
 class Datagrams:
@@ -56,18 +56,18 @@ class Datagrams:
         return DatagramStatistics(self._received, self._sent, self._unsent)
 
     async def wait(self) -> None:
-        """Return when there is something to drain."""
+        """Wait until the socket is readable."""
         await trio.lowlevel.wait_readable(self._socket)
 
     def drain(self) -> Iterator[tuple[bytes, str]]:
-        """Up to `DRAIN_MAX` datagrams with where each came from."""
+        """Yield up to `DRAIN_MAX` queued datagrams, each with its source address."""
         for _ in range(DRAIN_MAX):
             try:
                 datagram, source = self._socket.recvfrom(READ_BYTES)
             except BlockingIOError:
                 return
             except OSError as error:
-                # An ICMP answer to something sent earlier; it says nothing about what is still queued.
+                # An ICMP error for an earlier send. More datagrams may still be queued.
                 if error.errno not in (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH):
                     raise
                 continue
@@ -75,12 +75,12 @@ class Datagrams:
             yield datagram, joined(source[0], source[1])
 
     def send_nowait(self, address: str, datagram: bytes) -> bool:
-        """Send now, or not at all: False when it did not leave this machine."""
+        """Send a datagram without blocking. Return False if it was dropped locally."""
         target = self._resolved(address)
         if target is not None:
             try:
                 self._socket.sendto(datagram, target)
-            except OSError:  # no room, no route, too long for the path: the caller counts it as a failed probe
+            except OSError:  # full buffer, no route, or above the MTU: the caller counts it as a failed probe
                 target = None
         if target is None:
             self._unsent += 1
@@ -120,7 +120,7 @@ class Datagrams:
 
 
 def joined(host: str, port: int) -> str:
-    """host:port, with brackets around an IPv6 address."""
+    """Format host:port, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -138,7 +138,7 @@ def split(address: str) -> tuple[str, int]:
 
 @lru_cache(maxsize=NAMES_MAX)
 def numeric(address: str) -> tuple[str, int] | None:
-    """The address as a socket takes it, if it needs no look-up."""
+    """Return (IP address, port), or None if the address needs a DNS lookup or is not HOST:PORT."""
     try:
         host, port = split(address)
         ipaddress.ip_address(host)

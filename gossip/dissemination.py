@@ -1,4 +1,4 @@
-"""Updates on their way: each is sent λ·log n times by each node that learns it, the least told first.
+"""The broadcast queue: each node retransmits each update λ·log n times, least-transmitted first.
 
 Source: SWIM (DSN'02) §4.1 (infection-style dissemination); memberlist's `queue.go` for "newer replaces older".
 """
@@ -14,7 +14,7 @@ from mesh.names import NodeId
 
 
 def transmissions_max(members: int, factor: int) -> int:
-    """How often one node sends one update: λ·⌈log10(n + 1)⌉."""
+    """Return how many times one node sends one update: λ·⌈log10(n + 1)⌉."""
     return factor * ceil(log10(max(1, members) + 1))
 
 
@@ -25,9 +25,9 @@ _Key = tuple[NodeId, str]
 class _Rumour:
     key: _Key
     encoded: bytes
-    order: int  # of arrival
+    order: int  # arrival order
     sent: int = 0
-    turn: int = field(init=False)  # the least told goes first, and of these the newest
+    turn: int = field(init=False)  # sort key: fewest transmissions first, then newest first
 
     def __post_init__(self) -> None:
         self.turn = -self.order
@@ -41,23 +41,23 @@ _TURN = attrgetter("turn")
 
 
 class Dissemination:
-    """The updates that this node still has to tell.
+    """The queue of updates that this node still has to broadcast.
 
-    Bounded by what it is about: per member one state with what confirms it, and one record.
+    Per member it holds at most one liveness update, that update's confirmations, and one record advertisement.
     """
 
     def __init__(self) -> None:
         self._rumours: dict[_Key, _Rumour] = {}
-        self._confirming: dict[NodeId, list[_Key]] = {}  # beside an accusation, and superseded with it
+        self._confirming: dict[NodeId, list[_Key]] = {}  # confirmations; dropped together with their suspicion
         self._order = 0
         self.left_over = 0
-        """How often an update had to wait for another packet."""
+        """Number of times that an update did not fit in a packet and had to wait for the next one."""
 
     def __len__(self) -> int:
         return len(self._rumours)
 
     def push(self, update: Update) -> None:
-        """Tell this from now on; whatever it supersedes is no longer told."""
+        """Queue an update for broadcast, replacing the queued updates that it supersedes."""
         subject = subject_of(update)
         if isinstance(update, RecordAdvert):
             self._put((subject, "record"), update)
@@ -66,7 +66,7 @@ class Dissemination:
         self._put((subject, "state"), update)
 
     def confirm(self, suspect: Suspect) -> None:
-        """Tell this beside the accusation that it confirms."""
+        """Queue a confirmation of a suspicion, without replacing the original Suspect message."""
         subject = subject_of(suspect)
         key = (subject, f"confirmed by {suspect.accuser}")
         self._confirming.setdefault(subject, []).append(key)
@@ -77,22 +77,22 @@ class Dissemination:
         self._rumours[key] = _Rumour(key, GOSSIP.encode(update), self._order)
 
     def _supersede(self, subject: NodeId) -> None:
-        """What is told of its state is no longer true."""
+        """Drop a member's queued liveness update and its confirmations."""
         for key in (*self._confirming.pop(subject, ()), (subject, "state")):
             self._rumours.pop(key, None)
 
     def forget(self, node_id: NodeId) -> None:
-        """Say nothing more about a member: it was removed."""
+        """Drop all queued updates about a removed member."""
         self._supersede(node_id)
         self._rumours.pop((node_id, "record"), None)
 
     def take(self, budget_bytes: int, *, transmissions: int, first: tuple[bytes, ...] = ()) -> tuple[bytes, ...]:
-        """Updates for one packet.
+        """Return the encoded updates to piggyback on one packet, and count one transmission for each.
 
         Args:
-            budget_bytes: What they may take in all, overhead included.
-            transmissions: After so many sends an update is dropped.
-            first: Encoded updates that must lead (the buddy system), a few; they count as no transmission.
+            budget_bytes: The limit on their total size, including overhead.
+            transmissions: An update leaves the queue after this many sends.
+            first: A few encoded updates to put first (Lifeguard's buddy system). They do not count as transmissions.
         """
         taken = list(first)
         budget_bytes -= sum(len(encoded) + UPDATE_OVERHEAD_BYTES for encoded in first)
@@ -110,12 +110,12 @@ class Dissemination:
         return tuple(taken)
 
     def telling(self, node_id: NodeId) -> bool:
-        """Whether that member's state still has to be told."""
+        """Return whether a liveness update about the member is still queued for broadcast."""
         return (node_id, "state") in self._rumours
 
 
 def subject_of(update: Update) -> NodeId:
-    """The member that an update is about."""
+    """Return the id of the member that an update is about."""
     if isinstance(update, RecordAdvert):
         return update.node_id
     return update.body.node_id if isinstance(update, Claim) else update.claim.body.node_id

@@ -1,4 +1,4 @@
-"""What the machine tells: events for those who act on them, notes for those who ask why."""
+"""Membership events for subscribers, and the per-member diagnostic history that `nodes why` prints."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
 OBSERVATIONS_MAX = 32
-"""Kept per member: several full stories of accusation, confirmation, death and return."""
+"""History entries kept per member: enough for several cycles of suspicion, confirmation, death and recovery."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAlive:
-    """A member came up, came back, or started anew."""
+    """A member was seen for the first time, recovered, or restarted."""
 
     node_id: NodeId
     incarnation: int
@@ -28,7 +28,7 @@ class MemberSuspected:
 
 @dataclass(frozen=True, slots=True)
 class MemberDown:
-    """Nobody heard it and it did not object. Nothing moves by this alone: the leader decides what is too long."""
+    """A member was declared dead. This alone moves no data or apps; the Raft leader decides when to react."""
 
     node_id: NodeId
     incarnation: int
@@ -43,11 +43,11 @@ class MemberLeft:
 
 @dataclass(frozen=True, slots=True)
 class MemberAway:
-    """It said that it plans to be away."""
+    """A member announced a planned absence."""
 
     node_id: NodeId
     incarnation: int
-    until: float  # by this node's monotonic clock, from when it heard of it
+    until: float  # local monotonic time, counted from when the announcement arrived
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,21 +66,21 @@ class HeardAt:
 
 @dataclass(frozen=True, slots=True)
 class OwnClaimContested:
-    """Somebody with this node's key made a claim that this start never made: a clone, or a life it forgot."""
+    """An alive message signed with this node's key came from another process: a clone, or a run before a disk wipe."""
 
     incarnation: int
 
 
 @dataclass(frozen=True, slots=True)
 class StoodStill:
-    """This node itself did nothing for that long: stopped, suspended, or starved of its processor."""
+    """This node was paused for `seconds`: stopped, suspended, or starved of CPU."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Lagged:
-    """The watcher was too slow and missed events; it has to look at the view again."""
+    """The subscriber was too slow and missed events. It must read the membership view again."""
 
 
 GossipEvent = (
@@ -99,11 +99,11 @@ GossipEvent = (
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """One line of a member's story, as the machine saw it."""
+    """One entry for a member's diagnostic history, such as a suspicion, before it is timestamped."""
 
     node_id: NodeId
-    # suspected, confirmed, down, alive, left, away, link-closed, datagrams-lost, never-heard, indirect, direct;
-    # of this node itself: accused, stood-still
+    # About other members: suspected, confirmed, down, alive, left, away, link-closed, datagrams-lost, never-heard,
+    # indirect, direct. About this node: accused, stood-still.
     kind: str
     accuser: NodeId | None = None
     probes: str = ""
@@ -112,7 +112,7 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """A note with the wall time at which this node took it."""
+    """An entry in a member's diagnostic history, with the local wall time at which it was recorded."""
 
     at_wall_ms: int
     kind: str
@@ -122,7 +122,7 @@ class Observation:
 
 
 class History:
-    """The last notes of every member; what `nodes why` prints."""
+    """The most recent failure-detector observations of each member, which `nodes why` prints."""
 
     def __init__(self, limit: int = OBSERVATIONS_MAX) -> None:
         self._limit = limit
@@ -133,10 +133,10 @@ class History:
         ring.append(Observation(at_wall_ms, note.kind, note.accuser, note.probes, note.confirmers))
 
     def of(self, node_id: NodeId) -> tuple[Observation, ...]:
-        """Oldest first."""
+        """Return the observations of a member, oldest first."""
         return tuple(self._rings.get(node_id, ()))
 
     def keep_only(self, node_ids: frozenset[NodeId]) -> None:
-        """Drop the stories of those who are no members any more."""
+        """Drop the history of every node that is not in `node_ids`."""
         for node_id in [node_id for node_id in self._rings if node_id not in node_ids]:
             del self._rings[node_id]

@@ -1,8 +1,8 @@
-"""What becomes of statements: who is suspected, who is declared dead, and how this node answers for itself.
+"""Suspicion handling: suspect members, declare them dead, and refute suspicions about this node.
 
-Intuition: an accusation is a rumour that its subject may deny. The subject has the length of a suspicion for it,
-which is long while one node alone says so, and short once three others found the same independently. The denial is a
-new claim, which nobody but the subject can sign.
+A suspected member can refute the suspicion until it times out. The timeout is long with a single accuser, and short
+once three other nodes have confirmed it independently. A refutation is a new `Claim` (SWIM's alive message), which only
+the suspected member can sign.
 
 Source: SWIM (DSN'02) §4.2; Lifeguard (DSN'18) §III.B, §III.C.
 """
@@ -32,24 +32,26 @@ from gossip.suspicion import Suspicion, suspicion_bounds
 from mesh.names import NodeId
 
 STILL_TOLD_S = 2.0
-"""A node that stood still for less is merely busy, and nobody has to be told."""
+"""The shortest pause of this node that is reported as an event. A shorter one only means that the node is busy."""
 
 DEAF_S = 2.5
 DEAF_S_MAX = 60.0
 DEAF_FROM = 5
-"""In a mesh of so many, who hears nobody at all for `DEAF_S` is more likely cut off, or held up, than the last one
-alive: for `DEAF_S_MAX` it declares nobody dead whose machine did not say so itself by closing the link. In a smaller
-mesh it is soon everybody who is silent."""
+"""The smallest mesh in which a node that hears from no member for `DEAF_S` assumes that it is isolated or stalled.
+
+Such a node declares no member dead for up to `DEAF_S_MAX`, unless that member's kernel closed the connection. In a
+smaller mesh, all other members may really have failed.
+"""
 
 _UNSEEN = Evidence(0, 0, 0, StreamOutcome.NOT_TRIED, link_closed=False)
 
 
 class Judgement:
-    """Applies statements to the members and keeps the suspicions.
+    """Applies alive, suspect and dead messages to the member list, and runs the suspicion timers.
 
     Args:
-        awareness: Worsens when this node is accused: it must have been slow.
-        outbox: Where events and notes go.
+        awareness: The local health score. It worsens when this node is suspected, because it must have been slow.
+        outbox: Receives events and history entries.
     """
 
     def __init__(
@@ -70,12 +72,12 @@ class Judgement:
         self._dissemination = dissemination
         self._outbox = outbox
         self._suspicions: dict[NodeId, Suspicion] = {}
-        self._soonest: float | None = inf  # when the first of them is due; None after a change, until it is asked for
+        self._soonest: float | None = inf  # the earliest suspicion deadline; None when it must be recomputed
         self._heard_at = now
-        self._deaf_until = -inf  # no verdict before, but for links that were closed
+        self._deaf_until = -inf  # until then, declare a member dead only if its link was closed
 
     def hear(self, now: float) -> None:
-        """Some member was heard. If none was for long, those under suspicion may have objected meanwhile."""
+        """Record traffic from any member. After an isolation, extend suspicions: refutations may have been lost."""
         if self._deaf_until > -inf:
             self._deaf_until, self._soonest = -inf, None
             for suspicion in self._suspicions.values():
@@ -83,10 +85,10 @@ class Judgement:
         self._heard_at = now
 
     def apply(self, now: float, statement: Statement, *, wall_ms: int, tell: bool = True) -> Applied:
-        """Hear a statement.
+        """Apply an alive, suspect or dead message about any member, including this node.
 
         Args:
-            tell: Pass it on if it is news; not so for what a newcomer learns wholesale.
+            tell: Rebroadcast the message if it is new. False for state that a starting node learns in bulk.
         """
         if subject_of(statement) == self._members.me:
             return self._about_me(statement, wall_ms)
@@ -107,18 +109,21 @@ class Judgement:
         return result
 
     def accuse(self, now: float, member: Member, evidence: Evidence) -> None:
-        """Our own round found no life: begin a suspicion, or confirm the one there is."""
+        """Suspect a member after a failed local probe, or confirm the existing suspicion."""
         assert member.claim is not None, "only who made a claim is probed in rounds"
         self._about_another(now, Suspect(member.claim, self._members.me, evidence))
 
     def may_judge(self, now: float, since: float) -> bool:
-        """Whether silence since then says anything of others. Who asked several for help, and heard nobody at all, is
-        itself cut off, or held up: its word would only busy those who live (see `DEAF_FROM`)."""
+        """Return whether a failed probe that began at `since` justifies suspecting its target.
+
+        A node that asked several members for indirect probes and heard from none is probably isolated or stalled. Its
+        suspicions would only force live members to refute them (see `DEAF_FROM`).
+        """
         is_deaf = self._heard_at < since and len(self._members) >= DEAF_FROM
         return not is_deaf or now - self._heard_at > DEAF_S_MAX
 
     def declare_due(self, now: float) -> None:
-        """Declare dead whose suspicion ran out."""
+        """Declare dead the members whose suspicion has timed out."""
         if now - self._heard_at > DEAF_S and len(self._members) >= DEAF_FROM:
             self._deaf_until, self._soonest = self._heard_at + DEAF_S_MAX, None
         if self.next_deadline() > now:
@@ -133,13 +138,13 @@ class Judgement:
         return deadline if suspicion.evidence.link_closed else max(deadline, self._deaf_until)
 
     def give_up(self, now: float, member: Member) -> None:
-        """A member that nobody ever heard is down for us; without a claim there is nothing to tell others."""
+        """Mark a member that was never heard from as down. This stays local: a Dead message needs its signed claim."""
         self._members.enter(now, member, MemberState.DOWN)
         self._outbox.events.append(MemberDown(member.node_id, 0, self._members.me))
         self._outbox.notes.append(Note(member.node_id, "never-heard", self._members.me))
 
     def forget(self, node_id: NodeId) -> None:
-        """A member was removed."""
+        """Drop the suspicion of a removed member."""
         self._clear(node_id)
 
     def _clear(self, node_id: NodeId) -> Suspicion | None:
@@ -149,7 +154,7 @@ class Judgement:
         return suspicion
 
     def postpone(self, by_s: float) -> None:
-        """This node stood still for so long: whoever was silent meanwhile may have spoken."""
+        """Extend all suspicions after this node was paused for `by_s`, because refutations may still be unread."""
         if by_s >= STILL_TOLD_S:
             self._outbox.events.append(StoodStill(by_s))
             how = f"this node was paused for {by_s:.0f} s"
@@ -213,7 +218,7 @@ class Judgement:
     def _confirmed(self, member: Member, suspect: Suspect) -> None:
         suspicion = self._suspicions.get(member.node_id)
         if suspect.accuser == member.node_id:
-            return  # who says of itself that it is gone is there
+            return  # a member cannot confirm a suspicion of itself
         if suspicion is not None and suspicion.confirm(suspect.accuser):
             self._soonest = None
             self._dissemination.confirm(suspect)
@@ -229,14 +234,16 @@ class Judgement:
         self._outbox.notes.append(Note(member.node_id, "down", accuser, probes, confirmers))
 
     def _about_me(self, statement: Statement, wall_ms: int) -> Applied:
-        """Somebody says something about this node. Innocent reasons for each branch:
+        """Handle a message about this node's own liveness, and refute it if necessary.
 
-        1. An old accusation, from whom our newer claim has not reached: tell it again.
-        2. A claim of ours, come back to us; or we are leaving, and mind no more.
-        3. An accusation of the present claim: we were slow, or cut off. Refute it.
-        4. Another claim, not below ours, that we did sign: a life before an emptied disk (whose counter of starts was
-           the same, perhaps, and its address another), or a clone's. Claim above it.
-        5. Such a one that we never signed, or an accusation of one: a lie. Nobody else will believe it.
+        A claim is a signed alive message; an accusation is a Suspect or Dead message that embeds a claim.
+
+        1. An accusation of an old claim: the accuser has not seen the newer one. Rebroadcast it.
+        2. An echo of the current claim, or this node is leaving: ignore it.
+        3. An accusation of the current claim: this node was slow or partitioned. Refute it.
+        4. A different claim with this node's signature and at least the current incarnation: it is from a clone, or
+           from a run before a disk wipe (perhaps with the same boot counter and another address). Supersede it.
+        5. Such a claim without a valid signature, or an accusation of it: a forgery, which all nodes reject.
         """
         claim = statement if isinstance(statement, Claim) else statement.claim
         incarnation, mine = claim.body.incarnation, self._presence.incarnation

@@ -1,4 +1,4 @@
-"""Gossip packets as one-way messages on a link. The link authenticates and encrypts them, so they need no seal."""
+"""Gossip packets as one-way messages on a peer connection, which already authenticates and encrypts them."""
 
 from __future__ import annotations
 

@@ -1,20 +1,20 @@
-"""The members as this node sees them: what was stated about each, which statement wins, whom to probe next.
+"""The local member list: each member's liveness state, the precedence of updates, and the probe order.
 
-The precedence, in one table. Of two statements about a member the one with the higher rank holds,
-rank = (incarnation, severity, the claim's signature):
+A statement is a `Claim` (SWIM's alive message), a `Suspect` or a `Dead`. Of two statements about a member, the one with
+the higher rank wins, where rank = (incarnation, severity, the claim's signature):
 
     statement      severity   made by
     Claim          0          the member itself, signed; HERE, AWAY or LEFT
-    Suspect        1          anyone, about the claim inside it
-    Dead           2          anyone, about the claim inside it
+    Suspect        1          any member, about the embedded claim
+    Dead           2          any member, about the embedded claim
 
-So Claim(i) beats everything at j < i, Suspect(i) beats Claim(j <= i), Dead(i) beats both at j <= i; merging in any
-order, any number of times, ends in the same statement. The signature decides between two claims of one incarnation,
-as a member makes them that has lost its counter of starts with its disk: all have to hold the same one, or it never
-hears of the other, above which it has to claim. Besides: a LEFT claim cannot be accused, an AWAY claim not
-before its time has passed.
+So Claim(i) beats everything at j < i, Suspect(i) beats Claim(j <= i), and Dead(i) beats both at j <= i. Merging is
+commutative and idempotent. The signature breaks a tie between two claims with the same incarnation, which can happen
+when a member loses its boot counter with its disk. All nodes must pick the same claim; otherwise the member might never
+see the old claim that it has to supersede. A LEFT member cannot be suspected, nor an AWAY member before its announced
+absence ends.
 
-Who is a member at all comes from the ledger alone; a statement about anybody else is refused.
+Membership comes only from the Raft cluster state. Statements about other nodes are rejected.
 
 Source: SWIM (DSN'02) §4.2.
 """
@@ -40,14 +40,14 @@ from gossip.messages import (
 from mesh.names import NodeId
 
 DETOURS = 2
-"""Probes that only a helper brought to a member, before it is said that the direct way is cut."""
+"""Number of consecutive probes answered only indirectly before the direct path is reported as broken."""
 
 Verify = Callable[[bytes, bytes, bytes, bytes], bool]
 """(public key, domain, message, signature) -> whether the owner of the key signed it."""
 
 
 class MemberState(Enum):
-    __hash__ = object.__hash__  # a large mesh asks for it a million times a minute
+    __hash__ = object.__hash__  # faster than Enum's; a large mesh calls it a million times a minute
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -61,16 +61,16 @@ LIVE = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 
 
 class Applied(Enum):
-    """What became of a statement."""
+    """The result of applying an alive, suspect or dead message to the member list."""
 
     NEWER = "newer"
-    CONFIRMS = "confirms"  # another accuser of what is suspected already
+    CONFIRMS = "confirms"  # the member is already suspected at this incarnation
     STALE = "stale"
-    REFUSED = "refused"  # of no member, by no member, without a valid signature, or about somebody not accusable
+    REFUSED = "refused"  # about or from a non-member, badly signed, or about a member that cannot be suspected
 
 
 def claim_of(statement: Statement) -> Claim:
-    """The claim that a statement is, or is about."""
+    """Return the statement itself if it is a `Claim`, or else the claim embedded in the Suspect or Dead message."""
     return statement if isinstance(statement, Claim) else statement.claim
 
 
@@ -78,10 +78,10 @@ SEVERITY = {Claim: 0, Suspect: 1, Dead: 2}
 
 
 def rank(statement: Statement | None) -> tuple[int, int]:
-    """What statements about one member are compared by; nothing stated is below everything.
+    """Return the key that decides which liveness message about a member wins. None ranks lowest.
 
     Returns:
-        The incarnation, and the severity followed by 32 bits of the claim's signature.
+        The incarnation, and the severity (alive < suspect < dead) followed by 32 bits of the member's signature.
     """
     if statement is None:
         return (0, 0)
@@ -91,21 +91,21 @@ def rank(statement: Statement | None) -> tuple[int, int]:
 
 @dataclass(slots=True)
 class Member:
-    """One member of the mesh but this node itself."""
+    """The failure detector's state for one other member."""
 
     node_id: NodeId
     public_key: bytes
-    since: float  # of its present state
+    since: float  # when it entered its current state
     state: MemberState = MemberState.UNKNOWN
     statement: Statement | None = None
-    rank: tuple[int, int] = (0, 0)  # of the statement
-    away_until: float = float("-inf")  # the end of the absence that it has claimed last
+    rank: tuple[int, int] = (0, 0)  # cached rank of `statement`
+    away_until: float = float("-inf")  # the end of its latest announced absence
     heard_at: float = float("-inf")
     ledger_addresses: tuple[str, ...] = ()
     heard_from: str = ""
-    record_told: tuple[int, int] | None = None  # (boot counter, version) of its record by its own last packet
-    failures: int = 0  # probes failed in a row: tries another address
-    detours: int = 0  # probes in a row that only a helper brought to it
+    record_told: tuple[int, int] | None = None  # (boot counter, version) of its record, from its latest packet
+    failures: int = 0  # consecutive failed probes; selects the address to try
+    detours: int = 0  # consecutive probes answered only through another node
     takes_datagrams: bool = False  # it acknowledges them, and none was lost recently
     datagram_lost_at: float = float("-inf")
     is_elsewhere: bool = False  # its latest link was not TCP, so its private addresses belong to another network
@@ -121,7 +121,7 @@ class Member:
 
     @property
     def is_indirect(self) -> bool:
-        """It lives, and nothing passes between it and this node; once may be a lost datagram."""
+        """Whether the member answers probes only through other nodes. A single such probe may be packet loss."""
         return self.detours >= DETOURS
 
     @property
@@ -134,7 +134,7 @@ class Member:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Return the address that it claims, those in the ledger, and the source of its latest datagram."""
+        """The member's announced address, its addresses in the cluster state, and the source of its last datagram."""
         claim = self.claim
         claimed = (claim.body.address,) if claim is not None and claim.body.address else ()
         heard = (self.heard_from,) if self.heard_from else ()
@@ -142,21 +142,21 @@ class Member:
 
     @property
     def address(self) -> str:
-        """Return one of its addresses; each failed probe moves on to the next."""
+        """The member's address to try now. Each failed probe moves on to the next one."""
         known = self.addresses
         return known[self.failures % len(known)] if known else ""
 
     def accusable(self, claim: Claim, now: float) -> bool:
-        """Whether it may be suspected now if it makes this claim.
+        """Return whether the member may be suspected, given the status (here, away or left) announced in `claim`.
 
-        Of an absence that this node hears of by the accusation alone, the accuser knows that it is over.
+        If this node learns of a planned absence only from a suspicion, it trusts the accuser that the absence is over.
         """
         if claim.body.standing is Standing.AWAY:
             return claim != self.claim or now >= self.away_until
         return claim.body.standing is Standing.HERE
 
     def probed(self, now: float) -> bool:
-        """Whether it takes part in the probe rounds."""
+        """Return whether the member is a target of regular probes."""
         claim = self.claim
         if claim is None or isinstance(self.statement, Dead):
             return False
@@ -171,7 +171,7 @@ STATE_OF = {
 
 
 def state_of(statement: Statement) -> MemberState:
-    """What a member is of whom this is held."""
+    """Return the member state that a Claim, Suspect or Dead message implies."""
     if isinstance(statement, Claim):
         return STATE_OF[statement.body.standing]
     return MemberState.SUSPECT if isinstance(statement, Suspect) else MemberState.DOWN
@@ -179,20 +179,20 @@ def state_of(statement: Statement) -> MemberState:
 
 @dataclass(slots=True)
 class Members:
-    """All members but this node, and the order in which they are probed.
+    """All members except this node, and the order in which they are probed.
 
     Args:
-        me: This node; statements about it do not end here.
-        verify: Checks a claim's signature.
+        me: This node's id. Messages about this node are handled elsewhere.
+        verify: Checks the signature of a member's alive message.
     """
 
     me: NodeId
     verify: Verify
     rng: random.Random
     refused: int = 0
-    my_key: bytes = b""  # this node's own public key, once the ledger told it
+    my_key: bytes = b""  # this node's public key, once it is known from the cluster state
     _members: dict[NodeId, Member] = field(default_factory=dict)
-    _live: int = 0  # of them, as `live` counts
+    _live: int = 0  # number of other members that are alive or suspect
     _order: list[NodeId] = field(default_factory=list)
     _position: int = 0
 
@@ -200,34 +200,34 @@ class Members:
         return iter(self._members.values())
 
     def __len__(self) -> int:
-        """Members of the mesh, this node included."""
+        """Return the number of members, including this node."""
         return len(self._members) + 1
 
     def __contains__(self, node_id: object) -> bool:
         return node_id in self._members
 
     def __getitem__(self, node_id: NodeId) -> Member:
-        """Of whoever is known to be one: what is kept about a member goes with it."""
+        """Return a member that must exist. All references to a member are dropped when it is removed."""
         return self._members[node_id]
 
     def get(self, node_id: NodeId) -> Member | None:
         return self._members.get(node_id)
 
     def live(self) -> int:
-        """Members that can confirm or carry something now, this node included."""
+        """Return the number of alive or suspect members, including this node."""
         return 1 + self._live
 
     def enter(self, now: float, member: Member, state: MemberState) -> None:
-        """A member is now in this state."""
+        """Move a member to `state` and update the count of live members."""
         if state is not member.state:
             self._live += (state in LIVE) - (member.state in LIVE)
             member.state, member.since = state, now
 
     def replace(self, now: float, keys: Mapping[NodeId, bytes]) -> tuple[frozenset[NodeId], tuple[NodeId, ...]]:
-        """Take over the ledger's members.
+        """Replace the set of members with the one from the cluster state.
 
         Returns:
-            Who is no longer there, and who is new (in the order of their ids).
+            The ids of the removed members, and the sorted ids of the added members.
         """
         self.my_key = keys.get(self.me, self.my_key)
         gone = frozenset(self._members) - frozenset(keys)
@@ -237,12 +237,12 @@ class Members:
         fresh = tuple(sorted(node_id for node_id in keys if node_id not in self._members and node_id != self.me))
         for node_id in fresh:
             self._members[node_id] = Member(node_id, keys[node_id], now)
-            # A newcomer goes to a random place in the round, so that not all probe it in the same second.
+            # Insert at a random position, so that the nodes do not all probe a new member in the same second.
             self._order.insert(self.rng.randint(0, len(self._order)), node_id)
         return gone, fresh
 
     def next_target(self, now: float) -> Member | None:
-        """The next member to probe: a walk through a shuffled list, reshuffled at its end (SWIM §4.3)."""
+        """Return the next member to probe: round-robin over a list that is reshuffled after each pass (SWIM §4.3)."""
         for _ in range(len(self._order)):
             if self._position >= len(self._order):
                 self._position = 0
@@ -256,19 +256,19 @@ class Members:
     def sample(
         self, count: int, *, states: frozenset[MemberState], without: NodeId | None = None
     ) -> tuple[Member, ...]:
-        """Up to so many different members in these states, at random: shuffle and walk."""
+        """Return up to `count` distinct random members that are in one of `states`."""
         found = [member for member in self if member.state in states and member.node_id != without]
         return tuple(self.rng.sample(found, min(count, len(found))))
 
     def apply(self, now: float, statement: Statement) -> Applied:
-        """Put a statement about another member in its place; only `Applied.NEWER` changes anything."""
+        """Merge an alive, suspect or dead message about another member. Only `Applied.NEWER` changes its state."""
         claim = claim_of(statement)
         member = self._members.get(claim.body.node_id)
         if member is None:
             return self._refuse()
         new = rank(statement)
         if new < member.rank:
-            return Applied.STALE  # as most are: what is news reaches everybody many times
+            return Applied.STALE  # the common case: each node receives each update many times
         if not isinstance(statement, Claim):
             if statement.accuser != self.me and statement.accuser not in self._members:
                 return self._refuse()
@@ -283,16 +283,16 @@ class Members:
         self.enter(now, member, state_of(statement))
         if isinstance(statement, Claim):
             member.failures = 0
-            # An older program tells the end, by its wall clock, and not the length: none that can be counted from now.
+            # Older versions send a wall-clock end time instead of a duration. Treat that as zero.
             member.away_until = now + (claim.body.away_ms / 1000 if claim.body.away_ms <= AWAY_MS_MAX else 0)
         return Applied.NEWER
 
     def signed_by_me(self, claim: Claim) -> bool:
-        """Whether this node (or a copy of it) made that claim."""
+        """Return whether the claim is signed with this node's key, by this node or by a clone."""
         return self.verify(self.my_key, CLAIM_DOMAIN, signed_bytes(claim.body), claim.signature)
 
     def _vouched(self, member: Member, claim: Claim) -> bool:
-        """Whether its owner made that claim; one that is known already need not be verified again."""
+        """Return whether the member signed the claim. The claim already stored is not verified again."""
         if member.claim == claim:
             return True
         return self.verify(member.public_key, CLAIM_DOMAIN, signed_bytes(claim.body), claim.signature)

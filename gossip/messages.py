@@ -1,8 +1,8 @@
-"""Everything that gossip says on a wire: bodies, updates, the packet that holds them, and the push-pull calls.
+"""Gossip wire messages: probes, piggybacked updates, the packet that holds them, and the push-pull RPCs.
 
-Two kinds of statement travel. A *claim* is made by a node about itself and signed by it: one claim per incarnation,
-and only the owner makes the next one. An *accusation* (Suspect, Dead) is made by others and carries the very claim
-that it is about, so that an accusation at an incarnation its subject never signed cannot be made.
+There are two kinds of liveness statement. A *claim* is SWIM's alive message, signed by the node that it describes.
+There is one claim per incarnation, and only that node can make the next one. An *accusation* (Suspect, Dead) comes from
+another node and embeds the claim that it disputes, so it cannot name an incarnation that its subject never signed.
 
 Source: SWIM (DSN'02) §4.2; refutation and nacks: Lifeguard (DSN'18) §III.
 """
@@ -24,27 +24,27 @@ SIGNATURE_BYTES = 64
 ADDRESS_LENGTH_MAX = 80
 INCARNATION_MAX = 2**62
 AWAY_MS_MAX = 30 * 24 * 3600 * 1000
-"""An absence longer than an invite may live is no absence: remove the member."""
+"""The longest planned absence, equal to the longest invite lifetime. For a longer one, remove the member."""
 
 BOOT_SHIFT = 24
-"""A start's first incarnation is its boot counter shifted by this: above all of an earlier start, 16 M to go."""
+"""Each boot starts at incarnation `boot_counter << BOOT_SHIFT`: above earlier boots, with room for 16 million more."""
 
 
 def first_incarnation(boot_counter: int) -> int:
-    """Where a start begins to count, so that the death of the one before cannot kill it."""
+    """Return a boot's first incarnation number, which outranks any Dead message about an earlier boot."""
     return boot_counter << BOOT_SHIFT
 
 
 class Standing(Enum):
-    """What a node says of its own presence."""
+    """The status that a node announces for itself: present, temporarily away, or left."""
 
     HERE = 1
-    AWAY = 2  # planned absence for a time: no alarm, no copy storm
+    AWAY = 2  # planned absence: causes no alerts and no re-replication
     LEFT = 3  # stopped on purpose
 
 
 class StreamOutcome(Enum):
-    """What the probe over the link gave; looked at last, so that a broken UDP path can be told."""
+    """The result of the TCP fallback probe. It is checked last, so that a broken UDP path can be reported."""
 
     NOT_TRIED = 0
     PENDING = 1
@@ -54,12 +54,12 @@ class StreamOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ClaimBody:
-    """What is signed."""
+    """The signed content of a node's alive message."""
 
     node_id: NodeId
     incarnation: int
     standing: Standing
-    away_ms: int  # how long, by the clock of whoever hears it, for two may differ by hours; 0 unless away
+    away_ms: int  # a duration, because wall clocks may differ by hours; 0 unless away
     address: str  # host:port for datagrams; "" when none is known
 
 
@@ -80,13 +80,13 @@ class Claim:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """How an accuser came to its suspicion; for `nodes why`."""
+    """The probe results that led to a suspicion, shown by `nodes why`."""
 
     waited_ms: int
-    helpers: int  # asked to probe for it
-    nacks: int  # helpers that said "no answer here either"
+    helpers: int  # members asked for an indirect probe
+    nacks: int  # helpers that reported no reply
     stream: StreamOutcome
-    link_closed: bool  # the kernel of the accused closed its link before
+    link_closed: bool  # the suspect's kernel closed its link before the probe
 
     def __str__(self) -> str:
         parts = [f"no reply to a ping in {self.waited_ms} ms"]
@@ -115,13 +115,13 @@ class Suspect:
 @dataclass(frozen=True, slots=True)
 class Dead:
     claim: Claim
-    accuser: NodeId  # whose suspicion ran out first
+    accuser: NodeId  # the node whose suspicion timed out first
 
 
 @GOSSIP.message("record")
 @dataclass(frozen=True, slots=True)
 class RecordAdvert:
-    """There is a newer record; whoever lacks it fetches it from whoever told."""
+    """Announces a new version of a node's record. A receiver that lacks it fetches it from the sender."""
 
     node_id: NodeId
     boot_counter: int
@@ -137,8 +137,8 @@ Update = Claim | Suspect | Dead | RecordAdvert
 @dataclass(frozen=True, slots=True)
 class Ping:
     sequence: int
-    target: NodeId  # another node that was given the address stays silent
-    known_incarnation: int  # of the target, as the pinger knows it; if older, the answer brings the newer claim
+    target: NodeId  # a different node that now has the address does not answer
+    known_incarnation: int  # the target's, as the sender knows it; if stale, the ack carries the newer claim
 
 
 @GOSSIP.message("ping-request")
@@ -157,7 +157,7 @@ class Ack:
 @GOSSIP.message("nack")
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """A helper's "I am here, and your target did not answer me": tells our bad health from the target's."""
+    """Reports that an indirect probe got no reply. It shows the requester that its own network still works."""
 
     sequence: int
 
@@ -165,7 +165,7 @@ class Nack:
 @GOSSIP.message("rumour")
 @dataclass(frozen=True, slots=True)
 class Rumour:
-    """Carries updates and asks nothing."""
+    """A packet body that only carries piggybacked updates and needs no reply."""
 
 
 Body = Ping | PingRequest | Ack | Nack | Rumour
@@ -174,7 +174,7 @@ Body = Ping | PingRequest | Ack | Nack | Rumour
 @GOSSIP.message("packet")
 @dataclass(frozen=True, slots=True)
 class WirePacket:
-    """One datagram before sealing; the updates stay encoded, so that a budget is a sum of lengths."""
+    """A gossip packet before encryption. Updates are encoded separately, so that their sizes can simply be added."""
 
     incarnation: int  # the sender's own
     record_boot: int
@@ -193,7 +193,7 @@ class LinkPacket:
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """One received datagram, decoded to the last field: nothing of a wrong shape gets further."""
+    """A received gossip packet, fully decoded and validated."""
 
     incarnation: int
     record_boot: int
@@ -206,17 +206,17 @@ UPDATE_OVERHEAD_BYTES = 3
 """What msgpack adds to one encoded update in a packet (bin 16)."""
 
 PACKET_OVERHEAD_BYTES = 8
-"""What the list of updates and their count may add to a packet without any."""
+"""Upper bound on the bytes that the update list's own framing adds to a packet."""
 
 
 def decode_packet(payload: bytes) -> Packet:
-    """The packet in an opened datagram.
+    """Decode a decrypted gossip packet.
 
-    Updates of a kind newer than this program are left out: a mesh is upgraded node by node, and liveness must be told
-    meanwhile (feature levels concern only what is applied and agreed).
+    Updates from a newer version are skipped, because failure detection must keep working during a rolling upgrade.
+    Feature levels gate only what is replicated through Raft.
 
     Raises:
-        ProtocolError: It is no packet.
+        ProtocolError: The payload is not a valid packet.
     """
     wire = GOSSIP.decode(payload, WirePacket)
     updates: list[Update] = []
@@ -237,19 +237,19 @@ class _Signed:
 
 
 def signed_bytes(body: ClaimBody) -> bytes:
-    """The bytes that a claim's signature is over."""
+    """Return the bytes that a claim's signature covers."""
     return GOSSIP.encode(_Signed(body))
 
 
-# Push-pull: digests first, then whole facts. Every call is one request and one reply on the control lane.
+# Push-pull: digests first, then full states. Each step is a unary RPC with control priority.
 
 
 @dataclass(frozen=True, slots=True)
 class FactsDigest:
-    """What one side knows of a member, in few bytes."""
+    """The versions of one member's liveness state and record, which push-pull compares."""
 
     node_id: NodeId
-    incarnation: int  # 0: nothing
+    incarnation: int  # 0: unknown
     weight: int  # the second half of the statement's rank, see `members.rank`
     record_boot: int
     record_version: int
@@ -257,7 +257,7 @@ class FactsDigest:
 
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
-    """All that is known of a member, with the signatures that prove it."""
+    """One member's full gossip state: its latest liveness message and its record, with their signatures."""
 
     node_id: NodeId
     statement: Claim | Suspect | Dead | None
@@ -267,7 +267,7 @@ class MemberFacts:
 @GOSSIP.message("compare-all")
 @dataclass(frozen=True, slots=True)
 class CompareAll:
-    """Are we equal? The usual case, for 16 bytes."""
+    """The first push-pull request: a 16-byte hash of all member states. It usually matches, ending the exchange."""
 
     summary: bytes
 
@@ -301,9 +301,9 @@ class Compared:
 @GOSSIP.message("page")
 @dataclass(frozen=True, slots=True)
 class PageFacts:
-    """What the answering side knows better, and of whom it would like to hear."""
+    """A push-pull reply: the member states that are newer at the responder, and the ids of those that it wants."""
 
-    through: str  # the last id that was looked at; the rest did not fit, and is asked for again
+    through: str  # the last id compared; the rest did not fit and must be requested again
     facts: tuple[MemberFacts, ...]
     wanted: tuple[NodeId, ...]
 
@@ -311,7 +311,7 @@ class PageFacts:
 @GOSSIP.message("merged")
 @dataclass(frozen=True, slots=True)
 class Merged:
-    """The pushed facts were looked at."""
+    """Acknowledges that the member states pushed by `PushFacts` were processed."""
 
 
 @GOSSIP.message("push-pull")
@@ -329,7 +329,7 @@ class PushPullReply:
 @GOSSIP.message("stream-probe")
 @dataclass(frozen=True, slots=True)
 class StreamProbe:
-    """A ping over the link, for where datagrams do not pass."""
+    """A fallback ping over the peer connection, for networks that drop UDP."""
 
     sequence: int
 

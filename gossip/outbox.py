@@ -1,4 +1,4 @@
-"""Everything that the machine wants done, and where its parts put it until it is drained."""
+"""The effects that the SWIM state machine requests, and the buffer that holds them until the driver takes them."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from mesh.names import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Seal these bytes and send them as one datagram, or send them on the link; no answer is owed."""
+    """Effect: send a packet as an encrypted datagram or on the peer connection. Success need not be reported."""
 
     to: NodeId
     address: str  # host:port, or `routes.LINK`
-    payload: bytes  # at most what leaves room for the seal
+    payload: bytes  # short enough to leave room for the encryption overhead
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeByStream:
-    """Ask over the link whether it lives, and tell `receive_stream_result`."""
+    """Effect: ping a member over its connection instead of UDP, and pass the result to `receive_stream_result`."""
 
     target: NodeId
     sequence: int
@@ -29,15 +29,15 @@ class ProbeByStream:
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """Have a push-pull conversation (`begin_exchange`), and tell `exchange_finished`."""
+    """Effect: run a push-pull exchange with a peer, using `begin_exchange` and then `exchange_finished`."""
 
     peer: NodeId
-    wanted: tuple[NodeId, ...]  # only these members' facts; empty: everything
+    wanted: tuple[NodeId, ...]  # fetch only these members' states; empty: compare all
 
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """One drained outbox. The order within a field is the order to carry it out in."""
+    """One batch of effects from the SWIM state machine. The items of each field must be performed in order."""
 
     sends: tuple[Send, ...] = ()
     stream_probes: tuple[ProbeByStream, ...] = ()
@@ -51,7 +51,7 @@ class Output:
 
 @dataclass(slots=True)
 class Outbox:
-    """Filled by inputs; bounded by them, since each is drained after every input."""
+    """The SWIM state machine's pending effects. It needs no size limit, because it is drained after every input."""
 
     sends: list[Send] = field(default_factory=list)
     stream_probes: list[ProbeByStream] = field(default_factory=list)

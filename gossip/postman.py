@@ -1,4 +1,4 @@
-"""Fills packets: a body, this node's own versions, and as many updates as fit the budget."""
+"""Builds gossip packets: a body, this node's incarnation and record version, and as many updates as fit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _NEEDS_MY_CLAIM = frozenset({MemberState.UNKNOWN, MemberState.DOWN, MemberState.
 
 
 class Postman:
-    """Sends to members, into the outbox."""
+    """Builds gossip packets with piggybacked updates, and queues them in the outbox."""
 
     def __init__(
         self,
@@ -35,15 +35,16 @@ class Postman:
         self._outbox = outbox
 
     def send(self, member: Member, body: Body, *, source: str = "", introduce: bool = False) -> None:
-        """One packet to a member, if it is known where that is.
+        """Queue one packet for a member, if a route to it is known.
 
-        What is sent to an accused leads with the accusation (Lifeguard's buddy system), so that it can object first of
-        all; what is sent to somebody who may not know us leads with our own claim; and who numbers its record below one
-        that it signed earlier has lost its memory, and is told.
+        A packet to a suspected or dead member starts with that accusation (Lifeguard's buddy system), so that the
+        member can refute it quickly. A member that may not know this node gets this node's claim (alive message). A
+        member that reports a lower record version than it signed earlier has lost its state, and gets the higher
+        version.
 
         Args:
             source: The path of the packet that this one answers; without it, `routes` chooses.
-            introduce: The member has shown that it lacks our claim.
+            introduce: Include this node's claim, because the member has shown that it lacks it.
         """
         paths = (source,) if source else self.routes.choose(member, is_ping=isinstance(body, Ping))
         if not paths:

@@ -1,4 +1,4 @@
-"""What this node claims of itself: the one place where its incarnation is raised."""
+"""This node's own signed alive message (`Claim`). Only this module raises the node's incarnation number."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from mesh.names import NodeId
 
 
 class Presence:
-    """This node's claim. It begins above everything that an earlier start may have claimed.
+    """Holds this node's current signed alive message, whose incarnation starts above those of all earlier boots.
 
     Args:
-        boot_counter: Of this start; rises with every start and is on the disk before this is made.
-        address: Where datagrams reach this node, as told to others.
+        boot_counter: Increases with every boot. It must already be on disk.
+        address: The UDP address that this node advertises.
     """
 
     def __init__(self, me: NodeId, *, boot_counter: int, address: str, sign: Sign) -> None:
@@ -31,12 +31,12 @@ class Presence:
         return self.claim.body.standing
 
     def refute(self, seen: int, *, wall_ms: int) -> Claim:
-        """The claim that ends an accusation at incarnation `seen`: one above everything seen so far."""
+        """Sign and return an alive message with an incarnation above both `seen` and the current one."""
         incarnation = max(self.incarnation, seen) + 1
         return self._next(replace(self.claim.body, incarnation=incarnation, away_ms=max(0, self.until_ms - wall_ms)))
 
     def stand(self, standing: Standing, until_ms: int = 0, *, wall_ms: int = 0) -> Claim:
-        """Claim to be here, gone, or away until then; both times are of this node's wall clock."""
+        """Sign and return a new status: here, left, or away until `until_ms`. Both times use the local wall clock."""
         self.until_ms = until_ms
         body = self.claim.body
         return self._next(

@@ -1,7 +1,7 @@
-"""One probe round: a ping, helpers after the first timeout, the link looked at last.
+"""One SWIM probe round: a direct ping, then indirect probes and a fallback ping over the peer connection.
 
-Source: SWIM (DSN'02) §3.1; nacks: Lifeguard (DSN'18) §III.A; the stream fallback and why it is looked at last (so
-that a path on which only datagrams die is reported): memberlist's `probeNode`.
+Source: SWIM (DSN'02) §3.1; nacks: Lifeguard (DSN'18) §III.A; memberlist's `probeNode` for the stream fallback, whose
+result is checked last so that a path that drops only UDP is reported.
 """
 
 from __future__ import annotations
@@ -13,22 +13,22 @@ from mesh.names import NodeId
 
 
 class Verdict(Enum):
-    """How a round ended."""
+    """The outcome of a probe round."""
 
     ACKED = "acked"
-    BY_STREAM = "by-stream"  # alive, but no datagram passes
+    BY_STREAM = "by-stream"  # alive, but unreachable by UDP
     FAILED = "failed"
 
 
 class Probe:
-    """One round for one target.
+    """The state of one probe round for one target.
 
     Args:
-        sequence: Names the round; acks and nacks repeat it.
-        incarnation: Of the target's claim at the start.
-        direct_until: When helpers are asked.
+        sequence: Identifies the round; acks and nacks repeat it.
+        incarnation: The target's incarnation when the round started.
+        direct_until: When the direct ping times out and indirect probes begin.
         round_until: When the round ends.
-        link_closed: Why it was started, for the evidence.
+        link_closed: Whether a closed connection triggered the round. Reported with a resulting suspicion.
     """
 
     def __init__(
@@ -60,25 +60,25 @@ class Probe:
         return self._round_until if self.asked else min(self._direct_until, self._round_until)
 
     def wants_helpers(self, now: float) -> bool:
-        """Whether the direct time is over and nobody was asked yet."""
+        """Return whether the direct ping has timed out and indirect probes have not been requested yet."""
         return not self.asked and now >= self._direct_until
 
     def ask(self, helpers: tuple[NodeId, ...]) -> None:
-        """These were asked to probe for us, and the link too."""
+        """Record that `helpers` were asked for indirect probes and that the TCP fallback ping has started."""
         self.asked = True
         self.stream = StreamOutcome.PENDING
         self._helpers = frozenset(helpers)
 
     def send_failed(self, now: float) -> None:
-        """The ping never left: do not wait for its ack."""
+        """End the wait for a direct ack, because the ping could not be sent."""
         self._direct_until = min(self._direct_until, now)
 
     def accepts_ack(self, sender: NodeId) -> bool:
-        """Whether an ack by this sender ends the round: the target itself, or a helper that was asked."""
+        """Return whether `sender` may ack this round: it is the target, or was asked for an indirect probe."""
         return sender == self.target or sender in self._helpers
 
     def nack(self, helper: NodeId) -> None:
-        """A helper heard nothing either; each counts once."""
+        """Record a nack from a member that was asked for an indirect probe. Each member counts once."""
         self._nacks |= self._helpers & {helper}
 
     def stream_result(self, alive: bool) -> None:
@@ -88,20 +88,20 @@ class Probe:
         return now >= self._round_until
 
     def verdict(self) -> Verdict:
-        """How the round ended without an ack."""
+        """Return the outcome of a round that ended without an ack."""
         return Verdict.BY_STREAM if self.stream is StreamOutcome.ALIVE else Verdict.FAILED
 
     def health_change(self) -> int:
-        """What a failed round says about *us*: helpers that did not even send a nack are more likely lost by us."""
+        """Return the local health penalty for a failed round: one per missing nack, or 1 if no helper was asked."""
         return len(self._helpers) - len(self._nacks) if self._helpers else 1
 
     def evidence(self, now: float) -> Evidence:
-        """What an accusation can point to."""
+        """Summarize the round's results for a Suspect message."""
         stream = StreamOutcome.FAILED if self.stream is StreamOutcome.PENDING else self.stream
         waited_ms = round((now - self.started) * 1000)
         return Evidence(waited_ms, len(self._helpers), len(self._nacks), stream, self.link_closed)
 
     def postpone(self, by_s: float) -> None:
-        """We stood still: answers may lie unread, so the round gets its time back."""
+        """Extend the round's deadlines after this node was paused, because replies may still be unread."""
         self._direct_until += by_s
         self._round_until += by_s

@@ -1,4 +1,4 @@
-"""Who is probed when, and what the answers mean: regular rounds, urgent ones, pings for others and for the lost."""
+"""Schedules SWIM probes and handles the replies: regular, urgent and indirect probes, and pings to dead members."""
 
 from __future__ import annotations
 
@@ -24,18 +24,21 @@ HEARING = frozenset({MemberState.ALIVE, MemberState.SUSPECT})
 LOST = frozenset({MemberState.DOWN, MemberState.UNKNOWN})
 
 GREETINGS_A_TICK = 16
-"""Pings to members that appeared in the ledger; the rest of a large mesh is met by push-pull."""
+"""Maximum pings per tick to newly added members. In a large mesh, push-pull discovers the rest."""
 
 DATAGRAMS_AT_LEAST_EVERY_S = 10.0
-"""Between two members, though their link says that they live: so the way of datagrams is known to be open, and stays
-so in the routers on it (RFC 4787 section 4.3: they may forget it after two minutes, and many do after 30 s)."""
+"""A probe is not skipped after this long without a gossip packet, even if connection traffic shows a member is alive.
+
+This tests the UDP path and keeps its NAT mappings open (RFC 4787 section 4.3: routers may drop them after two minutes,
+and many do after 30 s).
+"""
 
 SilentS = Callable[[NodeId], float]
-"""How long ago something came over the link to this member; `inf` without one."""
+"""Returns the seconds since data last arrived on the connection to a member, or `inf` if there is none."""
 
 
 class Prober:
-    """Drives the rounds; what they find goes to the judgement."""
+    """Runs the probe rounds and reports failed probes to suspicion handling."""
 
     def __init__(
         self,
@@ -81,36 +84,36 @@ class Prober:
                 self._look_for_the_lost(now)
         elif now >= self._lost_probe_at:
             self._look_for_the_lost(now)
-            self._lost_probe_at -= half_s  # so that it soon falls together with a probe: a node at rest wakes once
+            self._lost_probe_at -= half_s  # drift towards the probe timer, so that an idle node wakes once for both
 
     def postpone(self, by_s: float) -> None:
-        """We stood still for that long: rounds under way get their time back."""
+        """Extend the running probe rounds after this node was paused for `by_s`."""
         self._rounds.postpone(by_s)
 
     def forget(self, node_id: NodeId) -> None:
-        """A member was removed."""
+        """Drop the running and planned probes of a removed member."""
         self._rounds.forget(node_id)
         self._greet = [greeted for greeted in self._greet if greeted != node_id]
 
     def greet(self, now: float, node_ids: tuple[NodeId, ...]) -> None:
-        """Ping these soon: they are new, or their address is."""
+        """Schedule an early ping to members that are new or have a new address."""
         self._greet += [node_id for node_id in node_ids if node_id not in self._greet]
         if self._greet:
             self._lost_probe_at = min(self._lost_probe_at, now)
 
-    # Answers.
+    # Incoming probe messages.
 
     def answer_ping(self, member: Member, ping: Ping, source: str, *, incarnation: int) -> None:
-        """Somebody probes this node, or whoever had its address before."""
+        """Ack a ping, unless it was meant for a node that had this address before."""
         if ping.target == self._members.me:
             self._postman.send(
                 member, Ack(ping.sequence), source=source, introduce=ping.known_incarnation < incarnation
             )
-            if member.is_indirect and source != LINK:  # it comes straight again, so our way to it may be whole, too
+            if member.is_indirect and source != LINK:  # a direct ping arrived, so the reverse path may work again too
                 self._greet_one(member)
 
     def probe_for(self, now: float, sender: NodeId, request: PingRequest, source: str) -> None:
-        """Help another: ping its target; its ack is passed on, its silence too."""
+        """Handle a ping-req: ping the target on the sender's behalf, to relay its ack or send a nack later."""
         target = self._members.get(request.target)
         if target is None:
             return
@@ -119,7 +122,7 @@ class Prober:
             self._postman.send(target, self._ping(target, sequence))
 
     def acked(self, now: float, sender: NodeId, sequence: int, source: str) -> None:
-        """An ack: of our round, or of a ping that we sent for somebody. Whoever sends one has heard us."""
+        """Handle an ack for a local probe, or relay it if the ping was sent on another member's behalf."""
         member = self._members[sender]
         if source != LINK:
             note_datagram_ack(now, member)
@@ -135,19 +138,19 @@ class Prober:
             return
         self._awareness.note(-1)
         target = self._members[probe.target]
-        # Reached through helpers only: the straight way may need another address next time.
+        # If only an indirect probe succeeded, try another address next time.
         target.failures = 0 if sender == target.node_id else target.failures + 1
         if sender != target.node_id:
             note_datagram_loss(now, target)
         if sender != target.node_id or is_detour:
             self._note_detour(now, target, probe, sender)
         if probe.regular:
-            # Better health shortens the wait for the next round already.
+            # Apply the improved health score to the round that is already scheduled.
             interval_s = self._profile.probe_interval_s * self._awareness.multiplier
             self._probe_at = max(now, min(self._probe_at, probe.started + interval_s))
 
     def _note_detour(self, now: float, target: Member, probe: Probe, sender: NodeId) -> None:
-        """A cut between two that others bridge is no death, and has to be told all the same."""
+        """Count a probe that succeeded only through another node, and report the broken direct path if this repeats."""
         told = target.is_indirect
         target.detours += 1
         if target.is_indirect and not told:
@@ -158,7 +161,7 @@ class Prober:
             self._outbox.notes.append(Note(target.node_id, "indirect", helper, how))
 
     def note_direct(self, target: Member) -> None:
-        """It answered this node itself, by an ack or by the handshake of a link."""
+        """Record that the member answered directly, with an ack or a connection handshake."""
         if target.is_indirect:
             self._outbox.notes.append(Note(target.node_id, "direct", None, "responding directly again"))
         target.detours = 0
@@ -179,22 +182,22 @@ class Prober:
     # Rounds.
 
     def probe_urgently(self, now: float, member: Member, *, link_closed: bool) -> None:
-        """A short round out of turn, unless one for this member is under way, and for as good a reason."""
+        """Start a short unscheduled probe, unless an equivalent probe of the member is already running."""
         if not self._rounds.probing(member.node_id, link_closed=link_closed):
             probe = self._rounds.start_urgent(now, member.node_id, member.incarnation, link_closed=link_closed)
             self._postman.send(member, self._ping(member, probe.sequence))
 
     def check_suspect(self, now: float, member: Member) -> None:
-        """Another suspects it: see for ourselves, so that K independent accusers are found in one round.
+        """Probe a member that another node suspects, so that K independent confirmations arrive within one round.
 
-        In a large mesh only some look, about twice as many as are needed; all of them would be a storm on one node.
+        In a large mesh only about 2·K randomly chosen nodes do so, to avoid flooding the suspect.
         """
         if self._rng.random() < 2 * CONFIRMATIONS / len(self._members):
             self.probe_urgently(now, member, link_closed=False)
 
     def _probe_next(self, now: float) -> None:
         interval_s = self._profile.probe_interval_s
-        # From when it was due: who is woken late now and then does not probe less often.
+        # Schedule from the due time, so that late wake-ups do not lower the probe rate.
         self._probe_at = max(self._probe_at, now - interval_s / 2) + interval_s * self._awareness.multiplier
         member = self._members.next_target(now)
         if member is None:
@@ -206,8 +209,10 @@ class Prober:
         self._postman.send(member, self._ping(member, probe.sequence))
 
     def _speaks_by_itself(self, now: float, member: Member) -> bool:
-        """Whether a ping would tell nothing new: its link has just brought something, as those between a leader and its
-        voters do all day. Whoever doubts itself pings all the same, and so does everybody now and then.
+        """Return whether a probe can be skipped because data has just arrived on the member's connection.
+
+        This is common between a Raft leader and its voters. A node with degraded local health never skips a probe, and
+        all nodes still ping occasionally.
         """
         is_well = member.state is MemberState.ALIVE and not member.detours and not member.failures
         is_near = now - member.heard_at < DATAGRAMS_AT_LEAST_EVERY_S
@@ -238,14 +243,14 @@ class Prober:
         self._awareness.note(probe.health_change())
         member.failures += 1
         if member.incarnation > probe.incarnation:
-            return  # it has spoken since, perhaps as a new start: this silence was of before
+            return  # the member refuted or restarted during the round, so the result is stale
         if not probe.link_closed and not self._may_judge(now, probe.started):
             return
         if member.state in HEARING or member.probed(now):
             self._judgement.accuse(now, member, probe.evidence(now))
 
     def _may_judge(self, now: float, since: float) -> bool:
-        """Who gets no datagrams, and is spoken to over a link, is not cut off."""
+        """Return whether this node may raise a suspicion: it does not appear isolated, counting TCP traffic too."""
         if self._judgement.may_judge(now, since):
             return True
         is_heard = any(self._silent_s(member.node_id) < now - since for member in self._members)
@@ -254,9 +259,10 @@ class Prober:
         return is_heard
 
     def _look_for_the_lost(self, now: float) -> None:
-        """Ping newcomers, one of the dead, and whom others alone reach.
+        """Ping new members, one dead or unknown member, and the members that are reachable only indirectly.
 
-        Without this, two halves that were cut apart never meet again, and a pair learns of its healing a round late.
+        Otherwise the sides of a healed partition would never reconnect, and a restored direct path would be noticed a
+        round late.
         """
         self._lost_probe_at = now + self._profile.lost_probe_interval_s
         greeted, self._greet = self._greet[:GREETINGS_A_TICK], self._greet[GREETINGS_A_TICK:]
@@ -275,7 +281,7 @@ class Prober:
                 self._judgement.give_up(now, member)
 
     def _greet_one(self, member: Member) -> None:
-        """A ping outside of any round: an answer is good news, silence proves nothing."""
+        """Send a ping outside any probe round, so that a missing ack raises no suspicion."""
         self._postman.send(member, self._ping(member, self._rounds.next_sequence()))
 
     def _ping(self, member: Member, sequence: int) -> Ping:

@@ -15,22 +15,22 @@ from mesh.dataclass import dataclass
 from mesh.machine import PATIENCE_S
 
 DATAGRAM_BYTES_MAX = 1200
-"""Sealed. QUIC's floor (RFC 9000 §14): passes every path in use, tunnels included. memberlist: 1,400, unsealed."""
+"""Maximum size after encryption: QUIC's minimum (RFC 9000 §14), which fits tunnels. memberlist: 1,400 unencrypted."""
 
 CONFIRMATIONS = 3
-"""Lifeguard's K: with three *independent* accusers more than the first, a suspicion is as short as it gets."""
+"""Lifeguard's K: the number of independent confirmations that reduce a suspicion timeout to its minimum."""
 
 HELPERS = 3
-"""Members asked to probe for us. SWIM's k; three lose to 20 % loss together once in a hundred rounds."""
+"""SWIM's k: members asked for an indirect probe. At 20% loss, all three fail in about one round in a hundred."""
 
 AWARENESS_MAX = 8
-"""Lifeguard's S: at worst everything waits nine times as long. More would be a node that detects nothing."""
+"""Lifeguard's S: the worst local health score, at which timeouts are ninefold. More would stall failure detection."""
 
 LINKED_UP_TO = 16
-"""Members of a mesh in which every pair keeps a link."""
+"""The largest mesh in which every pair of members keeps a connection open."""
 
 SUSPENDED_MS = 5_000
-"""A leap of the wall clock that is taken for a suspend; less is what NTP does."""
+"""A wall-clock jump above this is treated as a system suspend. Smaller jumps may be NTP corrections."""
 
 RETRANSMIT_FACTOR = 4
 """λ: an update is sent λ·⌈log10(n + 1)⌉ times by each node. At 4, all of n = 1,000 miss it with probability 1e-6."""
@@ -43,30 +43,30 @@ class Profile:
     name: str
     probe_interval_s: float  # one member probed per interval; × (awareness + 1)
     probe_timeout_s: float  # for the direct ack; at most half the interval, or helpers have no time; × (awareness + 1)
-    urgent_round_s: float  # a round for somebody whose link its kernel closed, or whom another suspects
+    urgent_round_s: float  # length of a probe triggered by a closed link or by another node's suspicion
     suspicion_factor: float  # shortest suspicion = factor × max(1, log10 n) × interval
-    suspicion_stretch: float  # longest = stretch × shortest: what one accuser alone has to wait
-    gossip_interval_s: float  # while there is news, a rumour goes out this often; no news, no timer
+    suspicion_stretch: float  # longest = stretch × shortest: the timeout without confirmations
+    gossip_interval_s: float  # time between broadcasts; the timer runs only while updates are queued
     gossip_fanout: int
-    push_pull_interval_s: float  # whole comparison with one random member; the safety net, not the road
+    push_pull_interval_s: float  # full sync with one random member, in case broadcasts were missed
     lost_probe_interval_s: float  # one random dead or unknown member is pinged this often, for ever
-    unknown_down_s: float  # a member never heard in this time is shown as down, by us alone
-    slow_facts_s: float  # least time between two records that differ in load and the like only
-    awareness_start: int  # a newcomer doubts itself first; falls by one with each ack
-    lag_s: float = 0.5 + PATIENCE_S  # a timer later than this means that *we* stood still
+    unknown_down_s: float  # a member not heard from within this time is marked down, locally only
+    slow_facts_s: float  # minimum time between records that differ only in load and similar gauges
+    awareness_start: int  # initial local health score; falls by one with each ack
+    lag_s: float = 0.5 + PATIENCE_S  # a timer that fires later than this means that this node was paused
 
 
 LAN = Profile(
     name="lan",
-    probe_interval_s=1.0,  # a dead node of five is hit within a second by somebody
+    probe_interval_s=1.0,  # in a mesh of five, a dead node is probed within about a second
     probe_timeout_s=0.5,  # round trips are under 1 ms; the rest is for a neighbour's garbage collection
     urgent_round_s=0.75,
-    suspicion_factor=1.5,  # memberlist: 4. We confirm at once (urgent rounds), so the floor is reached at once
+    suspicion_factor=1.5,  # memberlist: 4. Urgent rounds confirm immediately, so the minimum is reached quickly
     suspicion_stretch=4.0,  # memberlist: 6. One accuser alone waits 6 s
     gossip_interval_s=0.2,
     gossip_fanout=3,
     push_pull_interval_s=30.0,
-    lost_probe_interval_s=2.0,  # healed halves find each other within two of these
+    lost_probe_interval_s=2.0,  # a healed partition reconnects within two intervals
     unknown_down_s=10.0,
     slow_facts_s=10.0,
     awareness_start=2,
@@ -81,4 +81,4 @@ WAN = replace(
     suspicion_factor=2.0,  # a confirmed suspicion lasts 4 s; one accuser alone waits 16 s
     unknown_down_s=30.0,
 )
-"""Waits longer than `LAN`, but spreads updates as quickly: a `LAN` member must get a refutation in its own time."""
+"""Longer timeouts than `LAN`, but the same broadcast rate, so that refutations reach `LAN` members in time."""

@@ -1,8 +1,7 @@
-"""What a node says of itself: its record, signed by it, spread by everyone.
+"""Node records: the metadata that each node signs about itself and that all nodes disseminate.
 
-The record is whole each time; what travels is whichever whole record is newer than the one a peer has, so that a
-record never mixes two versions (users' lesson from whole-object updates). It is at most 4 KiB sealed, and what
-changes fast in it (load) is coarse and rate-limited by its owner.
+A record is always sent whole, never as a delta, so a reader never sees a mix of two versions. It is at most 4 KiB. Its
+owner rounds and rate-limits the fields that change quickly, such as load.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from mesh.names import NodeId
 from mesh.versioned import Codec, Limits
 
 RECORD_BYTES_MAX = 4096
-"""Of one encoded record. memberlist allows 512 B; ours names what runs where, which ingress needs everywhere."""
+"""Size limit of an encoded node record. memberlist allows 512 B, but ours lists app replicas for ingress routing."""
 
 RECORD = Codec(Limits(total_bytes_max=RECORD_BYTES_MAX, text_bytes_max=512, bytes_max=RECORD_BYTES_MAX, items_max=200))
 
@@ -45,14 +44,14 @@ class ReplicaHealth(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ReplicaReport:
-    """One replica that this node runs, as its runner sees it."""
+    """The status of one app replica that this node runs."""
 
     replica_id: str
     app: str
     release: int
     assignment_index: int
     health: ReplicaHealth
-    port: int  # where its ingress can reach it on this node's loopback; 0: nowhere yet
+    port: int  # the loopback port that ingress forwards to; 0: none yet
     restarts: int
     detail: str  # last reason, at most 120 characters
 
@@ -74,8 +73,8 @@ class ReplicaPressure:
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
     node_id: NodeId
-    boot_counter: int  # versions of a later start win over any of an earlier one
-    version: int  # rises with every change within a start
+    boot_counter: int  # a record from a later boot supersedes all records from earlier boots
+    version: int  # increases with every change within a boot
     name: str
     mesh_addresses: tuple[str, ...]  # host:port, TCP and UDP alike
     ingress_address: str  # host:port; "" when it has no ingress
@@ -87,9 +86,9 @@ class NodeRecord:
     disk_free_bytes: int
     load_percent: int  # coarse: steps of 10
     takes_apps: bool
-    sandbox: str  # rung of the ladder: "bubblewrap" | "uid" | "landlock" | "none"
+    sandbox: str  # sandbox level: "bubblewrap" | "uid" | "landlock" | "none"
     ledger_index: int  # applied, coarse
-    leader: str  # whom it takes for the leader of the ledger; "" when it knows none
+    leader: str  # the cluster state's Raft leader as this node knows it; "" when unknown
     bundles: tuple[str, ...]  # first 16 hex digits of each bundle it holds (at most 64)
     replicas: tuple[ReplicaReport, ...]
     programs: tuple[str, ...] = ()  # the well-known interpreters that its apps can run; empty: unknown
@@ -110,7 +109,7 @@ class SignedRecord:
 
 
 Version = tuple[int, int]
-"""(boot counter, version): what records of one node are ordered by."""
+"""(boot counter, version): the ordering key of one node's records."""
 
 Sign = Callable[[bytes, bytes], bytes]
 """(domain, message) -> this node's signature."""
@@ -119,10 +118,10 @@ NOTHING: Version = (0, 0)
 
 
 def first_version(boot_nonce: bytes) -> int:
-    """Where a start begins to number its records: somewhere of its own.
+    """Return the first record version for a boot, derived from its random nonce.
 
-    One whose disk was emptied counts its starts anew. Others tell it of a record that is above its own; but of two
-    different ones with the same number each would be taken for the other, for as long as nothing changes.
+    A disk wipe resets the boot counter. Peers report an older record that has a higher version, but they could not
+    distinguish two different records with the same version. A random start makes that collision unlikely.
     """
     return 1 + int.from_bytes(boot_nonce[:3], "big")
 
@@ -133,7 +132,7 @@ def version_of(record: SignedRecord) -> Version:
 
 @dataclass(frozen=True, slots=True)
 class HeldRecord:
-    """A record that was checked once and need not be again."""
+    """A stored node record, already verified and decoded, with the time at which it arrived."""
 
     signed: SignedRecord
     record: NodeRecord
@@ -141,13 +140,13 @@ class HeldRecord:
 
 
 class RecordBook:
-    """The newest record of every member, and when this node's own is due again.
+    """Stores the newest record of every member, and versions, signs and rate-limits this node's own record.
 
     Args:
-        me: This node, whose records are made here and taken from nobody.
-        boot_nonce, boot_counter: Of this start.
-        slow_facts_s: Least time between two own records that differ only in what `_without_slow_facts` hides.
-        verify: (public key, domain, message, signature) -> whether it is the owner's.
+        me: This node's id. Its record is created here, never adopted from a peer.
+        boot_nonce, boot_counter: Identify the current boot.
+        slow_facts_s: Minimum time between own records that differ only in gauges such as load.
+        verify: (public key, domain, message, signature) -> whether the signature is valid.
     """
 
     def __init__(
@@ -176,23 +175,23 @@ class RecordBook:
         return self._held.get(node_id)
 
     def version(self, node_id: NodeId) -> Version:
-        """The version that is held of a node's record."""
+        """Return the version of the stored record of a node, or `NOTHING`."""
         held = self._held.get(node_id)
         return NOTHING if held is None else version_of(held.signed)
 
     @property
     def own_version(self) -> Version:
-        """The newest that this start issued; (boot counter, 0) before it issued any."""
+        """The version of this node's latest record, or (boot counter, 0) if this boot has issued none."""
         return self._version
 
     def forget(self, node_id: NodeId) -> None:
         self._held.pop(node_id, None)
 
     def publish(self, now: float, record: NodeRecord) -> None:
-        """This is what the node says of itself now; it is issued when due, and not at all if nothing changed.
+        """Schedule `record` to be issued as this node's record, unless nothing changed.
 
         Raises:
-            ExhaustedError: It is too large even without details and bundles; the last one stands.
+            ExhaustedError: The record is too large even without its optional fields. The previous one stays in effect.
         """
         record = replace(record, node_id=self._me, boot_counter=0, version=0)
         held = self._held.get(self._me)
@@ -208,7 +207,7 @@ class RecordBook:
         return self._due
 
     def issue(self, now: float) -> SignedRecord | None:
-        """The next own record, numbered and signed, if one is due."""
+        """Version, sign and return this node's pending record if it is due; otherwise return None."""
         if self._pending is None or now < self._due:
             return None
         boot_counter, last = self._version
@@ -223,10 +222,10 @@ class RecordBook:
         return signed
 
     def accept(self, now: float, signed: SignedRecord, public_key: bytes) -> bool:
-        """Keep a member's record if it is newer than the one held; True if it was.
+        """Store a member's record if it is valid and newer than the stored one, and return whether it was stored.
 
-        One of our own that is newer than we ever issued was made by this home in a life we do not remember (an
-        emptied disk, an old copy): the next own record is numbered above it, or nobody would believe us.
+        A record of this node that is newer than any it has issued dates from before a disk wipe or a restore. The next
+        own record then gets a higher version, because peers would otherwise ignore it.
         """
         newest = self._version if signed.node_id == self._me else self.version(signed.node_id)
         if version_of(signed) <= newest:
@@ -246,7 +245,7 @@ class RecordBook:
         return True
 
     def _checked(self, signed: SignedRecord, public_key: bytes) -> NodeRecord | None:
-        """The record inside, if its owner signed these bytes and they say what the envelope says."""
+        """Return the decoded record, or None unless its signature is valid and it matches its envelope."""
         if not self._verify(public_key, SIGNING_DOMAIN, signed.record, signed.signature):
             return None
         try:
@@ -258,10 +257,10 @@ class RecordBook:
 
 
 def fitted(record: NodeRecord) -> NodeRecord:
-    """Shorten a record until it fits. Pressures get only the room that is left, so they never displace other facts.
+    """Shorten a record to the size limit. `pressures` gets only the leftover space, so it displaces no other field.
 
     Raises:
-        ExhaustedError: The replicas alone are too many.
+        ExhaustedError: The list of replicas alone exceeds the limit.
     """
     room = RECORD_BYTES_MAX - 32  # boot counter and version are still to be filled in
     pressures, record = record.pressures, _shortened(replace(record, pressures=()), room)
@@ -271,7 +270,10 @@ def fitted(record: NodeRecord) -> NodeRecord:
 
 
 def _shortened(record: NodeRecord, room: int) -> NodeRecord:
-    """Drop details first, then bundles from the last one on (others ask instead), then programs, then conditions."""
+    """Fit a record into `room` bytes by dropping optional fields.
+
+    The order is: replica details, the tail of `bundles` (peers can query for those), `programs`, then `conditions`.
+    """
     for detail_length in (120, 0):
         record = replace(
             record, replicas=tuple(replace(report, detail=report.detail[:detail_length]) for report in record.replicas)
@@ -295,5 +297,5 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
 
 
 def _without_slow_facts(record: NodeRecord) -> NodeRecord:
-    """What is left when load and the like are hidden: a change in this is worth telling at once."""
+    """Return the record with its gauges, such as load, zeroed. A change in any other field is published immediately."""
     return replace(record, load_percent=0, disk_free_bytes=0, ledger_index=0, pressures=())

@@ -1,6 +1,6 @@
-"""The probes under way: our own rounds, and the pings we send for others.
+"""Tracks the probes in progress: this node's own rounds, and indirect probes on behalf of other members.
 
-Times are stretched by local health (Lifeguard's LHA-Probe): a node that doubts itself waits longer before it accuses.
+Timeouts scale with the local health score (Lifeguard's LHA-Probe), so a slow node waits longer before suspecting.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from gossip.profiles import LAN, Profile
 from mesh.names import NodeId
 
 RELAYS_MAX = 256
-"""Pings for others under way; above that a request is dropped, and its requester counts a missing nack."""
+"""Maximum concurrent indirect probes for other members. Further requests are dropped and count as missing nacks."""
 
 NACK_SHARE = 0.6
-"""Of the probe timeout: early enough that the nack is back before the requester's round ends."""
+"""The fraction of the probe timeout after which a nack is sent, early enough to reach the requester in time."""
 
 
 @dataclass(slots=True)
 class Relay:
-    """A ping on behalf of somebody."""
+    """An indirect probe that this node runs on behalf of another member."""
 
     requester: NodeId
     requester_sequence: int
@@ -35,15 +35,15 @@ class Relay:
 
 
 class Rounds:
-    """Starts rounds, finds them again by their sequence, and knows when the next thing is due.
+    """The probes in progress, indexed by sequence number, and their next deadline.
 
-    Bounded by the members: one round a probe interval, and of each member two that came out of turn.
+    Their number is bounded: one regular round per probe interval, plus at most two urgent rounds per member.
     """
 
     def __init__(self, profile: Profile, awareness: Awareness, rng: random.Random) -> None:
         self._profile = profile
         self._awareness = awareness
-        self._sequence = rng.getrandbits(32)  # an ack of an earlier start cannot fit
+        self._sequence = rng.getrandbits(32)  # random, so that acks meant for an earlier boot do not match
         self._probes: dict[int, Probe] = {}
         self._relays: dict[int, Relay] = {}
 
@@ -52,11 +52,11 @@ class Rounds:
         return self._sequence
 
     def probing(self, target: NodeId, *, link_closed: bool) -> bool:
-        """Whether a round for it is under way, one that began because its link closed if that is asked."""
+        """Return whether `target` is being probed. With `link_closed`, count only probes caused by a closed link."""
         return any(probe.target == target and (probe.link_closed or not link_closed) for probe in self._probes.values())
 
     def start(self, now: float, target: NodeId, incarnation: int) -> Probe:
-        """A regular round."""
+        """Start a regularly scheduled probe round."""
         stretch = self._awareness.multiplier
         return self._add(
             Probe(
@@ -71,7 +71,7 @@ class Rounds:
         )
 
     def start_urgent(self, now: float, target: NodeId, incarnation: int, *, link_closed: bool) -> Probe:
-        """A short round, out of turn: there is reason to believe that the target is gone."""
+        """Start a short unscheduled probe round for a target that has probably failed."""
         length_s = self._profile.urgent_round_s * self._awareness.multiplier
         return self._add(
             Probe(
@@ -94,7 +94,7 @@ class Rounds:
         return self._probes.get(sequence)
 
     def take_acked(self, sender: NodeId, sequence: int) -> Probe | None:
-        """The round that this ack ends, if it ends one."""
+        """Remove and return the probe round that this ack completes, if any."""
         probe = self._probes.get(sequence)
         if probe is None or not probe.accepts_ack(sender):
             return None
@@ -104,7 +104,7 @@ class Rounds:
         return tuple(probe for probe in self._probes.values() if probe.wants_helpers(now) and not probe.over(now))
 
     def take_over(self, now: float) -> tuple[Probe, ...]:
-        """The rounds that ended without an ack."""
+        """Remove and return the probe rounds that timed out without an ack."""
         over = tuple(probe for probe in self._probes.values() if probe.over(now))
         for probe in over:
             del self._probes[probe.sequence]
@@ -116,25 +116,25 @@ class Rounds:
                 probe.send_failed(now)
 
     def relay(self, now: float, requester: NodeId, requester_sequence: int, target: NodeId, source: str) -> int | None:
-        """Take on a ping for somebody; its sequence, or None when there are too many."""
+        """Register an indirect probe for `requester`. Return its sequence number, or None if too many are running."""
         if len(self._relays) >= RELAYS_MAX:
             return None
         sequence = self.next_sequence()
         # The requester may have the shorter profile, and counts a late nack against its own health.
         nack_at = now + min(self._profile.probe_timeout_s, LAN.probe_timeout_s) * NACK_SHARE
-        forget_at = now + self._profile.probe_timeout_s * 4  # a late ack still helps a requester that doubts itself
+        forget_at = now + self._profile.probe_timeout_s * 4  # a late ack still helps a requester with longer timeouts
         self._relays[sequence] = Relay(requester, requester_sequence, target, nack_at, forget_at, source)
         return sequence
 
     def take_relay(self, sender: NodeId, sequence: int) -> Relay | None:
-        """The relay that this ack answers."""
+        """Remove and return the indirect probe that this ack answers, if any."""
         relay = self._relays.get(sequence)
         if relay is None or relay.target != sender:
             return None
         return self._relays.pop(sequence)
 
     def take_nacks(self, now: float) -> tuple[Relay, ...]:
-        """Relays whose requester has to be told that nothing was heard; forgets the old ones."""
+        """Return the indirect probes whose requester is now due a nack, and drop the expired ones."""
         due = tuple(relay for relay in self._relays.values() if not relay.nacked and relay.nack_at <= now)
         for relay in due:
             relay.nacked = True
@@ -142,7 +142,7 @@ class Rounds:
         return due
 
     def forget(self, node_id: NodeId) -> None:
-        """A member was removed."""
+        """Drop all probes that a removed member requested or is the target of."""
         self._probes = {key: probe for key, probe in self._probes.items() if probe.target != node_id}
         self._relays = {
             key: relay for key, relay in self._relays.items() if node_id not in (relay.target, relay.requester)

@@ -1,21 +1,24 @@
-"""Sealed datagrams: a ring of mesh keys, of which the first seals and all open, and a replay window per sender.
+"""Encryption of gossip datagrams, with a rotating key ring and a replay window per sender.
 
-    byte     what
+The ring's first key encrypts, and any of its keys decrypts. The format:
+
+    byte     content
     0        format (1)
     1..4     generation of the key
     5..20    sender (the 128 bits of its node id)
-    21..28   boot counter of the sender's start
-    29..36   boot nonce of the sender's start
+    21..28   the sender's boot counter
+    29..36   the sender's boot nonce
     37..44   counter of the datagram
     45..     AES-256-GCM ciphertext and tag; the first 45 bytes are its AAD
 
-Each (key, sender, boot counter, boot nonce) has an AES key of its own, derived from the mesh key, under which the
-counter is the nonce: no pair is ever used twice, though all nodes share the ring and none keeps a counter on disk.
+A separate AES key is derived for each (mesh key, sender, boot counter, boot nonce), and the counter is the GCM nonce.
+So no key and nonce pair repeats, although all nodes share the ring and none stores the datagram counter on disk.
 
-Whoever has a key can speak as anybody, and a removed member has the one that was the newest then. So nobody goes back:
-a member that was heard under a newer key is not heard under an older one, as long as the ring holds both.
+Any holder of a mesh key can impersonate any sender, and a removed member still has the key that was newest at its
+removal. Downgrades are therefore rejected: once a member has used a newer key, datagrams in its name under an older key
+are dropped for as long as the ring holds both.
 
-Source: SP 800-38D §8.2.1 (deterministic nonces); the window of RFC 6479; attacks 11, 12 and 42 of the threat model.
+Source: SP 800-38D §8.2.1 (deterministic nonces); the window of RFC 6479.
 """
 
 from __future__ import annotations
@@ -39,15 +42,17 @@ HEADER_BYTES = _HEADER.size
 SEAL_OVERHEAD_BYTES = HEADER_BYTES + 16
 
 WINDOW_BITS = 1024
-"""How far behind the newest a datagram may arrive: at 5,000 a second, 0.2 s of reordering."""
+"""Size of the replay window, in datagrams. At 5,000 per second it tolerates 0.2 s of reordering."""
 
 QUIET_S = 30.0
-"""A start with a *lower* boot counter is heard only when the higher one was silent for so long, or once the ledger has
-named it: a node whose disk was emptied comes back with a lower one, while a recorded datagram of an earlier start must
-not displace a live one."""
+"""How long a sender's current boot must be silent before a datagram with a lower boot counter is accepted.
+
+A node returns from a disk wipe with a lower counter, but a replay from an earlier boot must not displace the live one.
+The wait is skipped once the cluster state records the new boot.
+"""
 
 ROTATION_GRACE_S = 5.0
-"""A new first key opens at once and seals only after this: by then the ledger has brought it to the others too."""
+"""Delay before a new key is used to encrypt, so that Raft can deliver it to all nodes. It decrypts immediately."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +63,9 @@ class GossipKey:
 
 @dataclass(frozen=True, slots=True)
 class KeyRing:
-    """The keys of the mesh, newest first: the first seals, every one opens."""
+    """The mesh's gossip keys, newest first. The first encrypts, and any of them decrypts."""
 
-    keys: tuple[GossipKey, ...]  # each of a generation of its own
+    keys: tuple[GossipKey, ...]  # generations are distinct
 
     def get(self, generation: int) -> GossipKey | None:
         return next((key for key in self.keys if key.generation == generation), None)
@@ -68,7 +73,7 @@ class KeyRing:
 
 @dataclass(slots=True)
 class _Window:
-    """Which counters of one start were heard: bit n of `seen` stands for `newest` - n."""
+    """The replay window for one boot of a sender. Bit n of `seen` is set if counter `newest` - n was received."""
 
     newest: int = -1
     seen: int = 0
@@ -90,28 +95,28 @@ class _Window:
 
 
 _Start = tuple[int, bytes]
-"""(boot counter, nonce as in the header)"""
+"""Identifies one boot of a node: (boot counter, boot nonce as it appears in the header)."""
 
 FORMER_MAX = 8
-"""Starts of one sender that are remembered after another one took their place."""
+"""Number of superseded boots remembered per sender, to reject replays from them."""
 
 
 @dataclass(slots=True)
 class _Sender:
-    """One start of a sender."""
+    """The ciphers and replay windows for one boot of a sender."""
 
     start: _Start
     heard_at: float
-    windows: dict[int, _Window] = field(default_factory=dict)  # by generation, as the ciphers
+    windows: dict[int, _Window] = field(default_factory=dict)  # keyed by key generation, like `ciphers`
     ciphers: dict[int, AESGCM] = field(default_factory=dict)
 
     @property
     def generation(self) -> int:
-        """The newest that it was heard under."""
+        """The newest key generation that this sender has used."""
         return max(self.windows, default=0)
 
     def keep_only(self, generations: set[int]) -> None:
-        """The other keys are gone, or have another in their place."""
+        """Drop the ciphers and replay windows of all key generations except `generations`."""
         self.windows = {generation: window for generation, window in self.windows.items() if generation in generations}
         self.ciphers = {generation: cipher for generation, cipher in self.ciphers.items() if generation in generations}
 
@@ -122,16 +127,16 @@ class SealStatistics:
     refused_tag: int
     refused_replay: int
     refused_sender: int
-    twins: int  # datagrams of another live start with the same counter
+    twins: int  # datagrams from a cloned node: same boot counter, different nonce
 
 
 class Seal:
-    """Seals this node's datagrams and opens the others'.
+    """Encrypts this node's gossip datagrams, and authenticates and decrypts those of other members.
 
     Args:
-        boot_counter: Of this start, fsynced before: with the nonce it makes the AES key unique to the start.
-        boot_nonce: Random bytes of this start.
-        is_member: Whose datagrams are opened at all.
+        boot_counter: This boot's number, already fsynced. With the nonce it makes the AES key unique to the boot.
+        boot_nonce: Random bytes chosen at this boot.
+        is_member: Returns whether datagrams from a node are accepted.
     """
 
     def __init__(
@@ -152,10 +157,10 @@ class Seal:
         self._cipher: tuple[GossipKey, AESGCM] | None = None
         self._outgoing: GossipKey | None = None
         self._outgoing_until = 0.0
-        self._senders: dict[NodeId, _Sender] = {}  # the one start of each that is heard at present
-        self._former: dict[NodeId, dict[_Start, _Sender]] = {}  # whose place another start took, the oldest first
+        self._senders: dict[NodeId, _Sender] = {}  # the currently accepted boot of each sender
+        self._former: dict[NodeId, dict[_Start, _Sender]] = {}  # superseded boots, oldest first
         self._named: dict[NodeId, _Start] = {}
-        self._awaited: dict[NodeId, _Start] = {}  # the ledger has named it, and it was not heard since
+        self._awaited: dict[NodeId, _Start] = {}  # boots newly recorded in the cluster state and not yet heard from
         self._refused = {"key": 0, "tag": 0, "replay": 0, "sender": 0, "twin": 0}
 
     def statistics(self) -> SealStatistics:
@@ -163,13 +168,13 @@ class Seal:
         return SealStatistics(count["key"], count["tag"], count["replay"], count["sender"], count["twin"])
 
     def set_ring(self, now: float, ring: KeyRing) -> None:
-        """Open with these keys from now on, and seal with the first of them once the others had time to learn it."""
+        """Install a key ring. All keys decrypt immediately; a new first key encrypts after `ROTATION_GRACE_S`."""
         before = self._ring.keys[0] if self._ring.keys else None
         if ring.keys and before is not None and ring.keys[0] != before and ring.get(before.generation) == before:
             self._outgoing, self._outgoing_until = before, now + ROTATION_GRACE_S
         elif self._outgoing is not None and ring.get(self._outgoing.generation) != self._outgoing:
             self._outgoing = None
-        # A mesh that was recovered counts on from an older ledger: one generation may have another key than before.
+        # Disaster recovery resumes from an older cluster state, so a generation may be reused for a different key.
         kept = {key.generation for key in ring.keys if self._ring.get(key.generation) == key}
         self._ring = ring
         for sender in self._senders.values():
@@ -179,25 +184,25 @@ class Seal:
                 sender.keep_only(kept)
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
-        """The start of each member that the ledger names: (boot counter, boot nonce).
+        """Set each member's current (boot counter, boot nonce), as recorded in the cluster state.
 
-        One that was named anew is heard at once, though its counter be lower: that of an emptied disk begins anew.
+        A newly recorded boot is accepted immediately even if its counter is lower, because a disk wipe resets it.
         """
         named = {node_id: (counter, _wire_nonce(nonce)) for node_id, (counter, nonce) in starts.items()}
         self._awaited |= {node_id: start for node_id, start in named.items() if self._named.get(node_id) != start}
         self._named = named
 
     def keep_only(self, node_ids: frozenset[NodeId]) -> None:
-        """Forget the windows of those who are no members any more."""
+        """Drop the replay state of every node that is not in `node_ids`."""
         self._awaited = {node_id: start for node_id, start in self._awaited.items() if node_id in node_ids}
         self._senders = {node_id: sender for node_id, sender in self._senders.items() if node_id in node_ids}
         self._former = {node_id: former for node_id, former in self._former.items() if node_id in node_ids}
 
     def seal(self, now: float, plaintext: bytes) -> bytes:
-        """The datagram for these bytes.
+        """Encrypt a payload and return the datagram.
 
         Raises:
-            FailedError: The ring is empty: this node was given no key yet.
+            FailedError: This node has not received a gossip key yet.
         """
         if not self._ring.keys:
             raise FailedError("cannot encrypt gossip", why="this node has not received a gossip key yet")
@@ -217,11 +222,11 @@ class Seal:
         return len(datagram) >= HEADER_BYTES and _HEADER.unpack_from(datagram)[2:5] == own
 
     def open(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
-        """The sender and the bytes it sealed; each datagram opens once.
+        """Decrypt a datagram and return its sender and payload. Each datagram is accepted only once.
 
         Raises:
-            ProtocolError: Damaged, replayed, by no member, or under a key that is not in the ring. Nothing changed
-                but a count.
+            ProtocolError: The datagram is corrupt, replayed, from a non-member, or uses an unknown or outdated key.
+                Only a statistics counter has changed.
         """
         if len(datagram) < SEAL_OVERHEAD_BYTES or datagram[0] != FORMAT:
             raise self._refuse("tag", "the datagram is not in the encrypted gossip format")
@@ -256,10 +261,11 @@ class Seal:
         return node_id, plaintext
 
     def _other_start(self, now: float, node_id: NodeId, start: _Start, generation: int) -> _Sender:
-        """A start that may take the place of the one that is heard; it still has to prove itself.
+        """Return the state for a sender's boot that may replace its current one, or raise `ProtocolError`.
 
-        One whose place was taken is over, though its counter be higher than that of an emptied disk: a recording of it
-        would silence the living. Unless the ledger still names it: then it was displaced wrongly.
+        The caller must still authenticate the datagram. A superseded boot is rejected even if its counter is higher, as
+        it is after a disk wipe, because a replay would lock out the live node. The exception is a boot that the cluster
+        state still records: it was superseded by mistake.
         """
         known = self._senders.get(node_id)
         former = self._former.get(node_id, {}).get(start)
@@ -274,7 +280,7 @@ class Seal:
         return former or _Sender(start, now)
 
     def _take_place(self, node_id: NodeId, sender: _Sender) -> None:
-        """This start is the one that is heard from now on."""
+        """Make `sender` the node's currently accepted boot, and remember the previous one as superseded."""
         before = self._senders.get(node_id)
         if before is not None:
             before.ciphers.clear()
@@ -290,7 +296,7 @@ class Seal:
 
 
 def _wire_nonce(boot_nonce: bytes) -> bytes:
-    """A start's nonce as it stands in a datagram's header."""
+    """Return the 8-byte hash of a boot nonce that datagram headers carry."""
     return hashlib.blake2b(boot_nonce, digest_size=8).digest()
 
 
@@ -299,7 +305,7 @@ def _raw_id(node_id: NodeId) -> bytes:
 
 
 def _cipher(key: GossipKey, raw_id: bytes, boot_counter: int, boot_nonce: bytes) -> AESGCM:
-    """The AES key of one start of one sender under one mesh key."""
+    """Derive the AES-GCM cipher for one boot of one sender from a mesh key."""
     context = raw_id + boot_counter.to_bytes(8, "big") + boot_nonce
     return AESGCM(hashlib.blake2b(context, key=key.key, digest_size=32, person=b"freecloud-gossip").digest())
 

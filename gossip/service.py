@@ -1,7 +1,7 @@
-"""Gossip: the trio shell around `Swim`. Feeds it datagrams, links and time, and carries out what it says.
+"""Runs the `Swim` state machine on trio: feeds it packets, link events and time, and performs its effects.
 
-The loop is `mesh.loop.driver`; there is no decision in this file. Probes over links and push-pull conversations are
-tasks, so that a slow peer never holds up a probe.
+The loop is in `mesh.loop.driver`, and this module makes no protocol decisions. TCP fallback probes and push-pull
+exchanges run as separate tasks, so that a slow peer never delays a probe.
 """
 
 from __future__ import annotations
@@ -51,25 +51,25 @@ PUSH_PULL = Method(
 )
 
 EXCHANGES_MAX = 8
-"""Push-pull conversations at once. memberlist allows 128, each of the whole state; ours are short."""
+"""Maximum concurrent push-pull exchanges. memberlist allows 128, each with the full state; ours are short."""
 
 STREAM_PROBES_MAX = 64
 
 EXCHANGE_CALL_S = 5.0
-"""For one call of a conversation: it is small, and a peer that needs longer is asked again later."""
+"""Timeout for one push-pull RPC. The messages are small, and a slow peer is retried later."""
 
 LINK_CHECK_S = 5.0
-"""How often, in the mean, it is looked whether a link is missing that a small mesh wants."""
+"""Mean interval between checks for missing connections in a small, fully connected mesh."""
 
 
 @dataclass(frozen=True, slots=True)
 class GossipConfig:
-    """What a node's gossip is started with.
+    """The settings of a node's gossip service.
 
     Args:
         address: host:port where the other members' datagrams reach this node.
         profile: This node's intervals and timeouts. Other members may use another profile.
-        exchanges_max: That this node has begun at a time.
+        exchanges_max: Maximum concurrent push-pull exchanges started by this node.
     """
 
     address: str
@@ -85,12 +85,12 @@ class GossipStatistics:
     undecodable: int
     exchanges: int
     exchanges_failed: int
-    exchanges_put_off: int  # too many were under way
-    objections: int  # to accusations of this node
+    exchanges_put_off: int  # skipped because of `exchanges_max`
+    objections: int  # accusations that this node refuted
 
 
 class _ByTheWall:
-    """The machine, told what the wall shows before each tick: who wakes from a suspend knows so before it judges."""
+    """Passes the wall time to `Swim` before each tick, so that it detects a suspend before declaring members dead."""
 
     def __init__(self, swim: Swim, clock: Callable[[], int]) -> None:
         self.next_deadline = swim.next_deadline
@@ -104,18 +104,18 @@ class _ByTheWall:
 
 
 class Gossip:
-    """What this node knows of the members, and what it tells them of itself.
+    """The gossip service: tracks the liveness and records of all members, and publishes this node's own.
 
-    Made within trio; `register` puts its methods on the server, `run` serves. Everything else may be called before
-    `run`, and from any task of the loop.
+    Construct it inside trio. `register` adds its RPC handlers, and `run` serves. All other methods may be called before
+    `run`, and from any task.
 
     Args:
-        identity: Signs what this node says of itself.
-        boot_counter: Of this start, on the disk already.
-        boot_nonce: Random bytes of this start.
-        keyring: The mesh's gossip keys, newest first; empty when none was shared yet.
-        peers: The links.
-        clock: Wall time in milliseconds, to show and for planned absences.
+        identity: Signs this node's alive messages and records.
+        boot_counter: This boot's number, already on disk.
+        boot_nonce: Random bytes chosen at this boot.
+        keyring: The mesh's gossip keys, newest first; empty if this node has received none yet.
+        peers: The connections to other nodes.
+        clock: Returns the wall time in milliseconds, for display and for planned absences.
     """
 
     def __init__(
@@ -164,12 +164,12 @@ class Gossip:
         self._told = trio.Event()
         self._stream_probes = 0
         self._exchanges = self._exchanges_done = self._exchanges_failed = 0
-        self._sources: dict[NodeId, str] = {}  # of each member's latest datagram
+        self._sources: dict[NodeId, str] = {}  # the source address of each member's latest datagram
         self._undecodable = 0
         self._exchanges_put_off = self._objections = 0
 
     def register(self, server: RpcServer) -> None:
-        """Put the calls that others make to this node on its server."""
+        """Register the gossip RPC handlers on this node's server."""
         server.register(STREAM_PROBE, self._answer_stream_probe)
         server.register(PUSH_PULL, self._answer_push_pull)
         server.register(LINK_PACKET, self._receive_on_link)
@@ -199,21 +199,21 @@ class Gossip:
             self._nursery = None
             self._datagrams.close()
 
-    # What others ask.
+    # Queries.
 
     def view(self) -> Mapping[NodeId, MemberView]:
-        """Every member, this node included. Frozen: ask again to see what is new."""
+        """Return an immutable snapshot of all members, including this node."""
         if self._view is None:
             self._view = self._swim.view()
         return self._view
 
     def why(self, node_id: NodeId) -> tuple[Observation, ...]:
-        """A member's story as this node saw it, oldest first: who accused it, by which probes, who confirmed."""
+        """Return a member's failure-detection history, oldest first: accusers, probe results and confirmations."""
         return self._history.of(node_id)
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[GossipEvent]]:
-        """A bounded channel of events from now on; who lags gets one `Lagged` and looks at the view again."""
+        """Subscribe to membership events. A subscriber that falls behind gets one `Lagged` and must reread `view`."""
         with self._watchers.watch() as channel:
             yield channel
 
@@ -230,19 +230,19 @@ class Gossip:
             self._objections,
         )
 
-    # What this node's other parts tell.
+    # Inputs from the rest of the daemon.
 
     def publish(self, record: NodeRecord) -> None:
-        """What this node says of itself. Version and signature are added here; unchanged facts cost nothing.
+        """Publish this node's record, adding the version and signature. An unchanged record is not sent again.
 
         Raises:
-            ExhaustedError: It is too large; the last one stands.
+            ExhaustedError: The record is too large. The previous one stays in effect.
         """
         self._swim.publish(trio.current_time(), record)
         self._changed()
 
     def set_members(self, members: Mapping[NodeId, bytes]) -> None:
-        """The ledger's members and their public keys: nobody else exists."""
+        """Set the members and their public keys from the cluster state. Gossip ignores all other nodes."""
         self._swim.set_members(trio.current_time(), members)
         node_ids = frozenset(members)
         self._seal.keep_only(node_ids)
@@ -251,33 +251,36 @@ class Gossip:
         self._changed()
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
-        """The start of each member that the ledger names: (boot counter, boot nonce)."""
+        """Set each member's current (boot counter, boot nonce) from the cluster state, for replay protection."""
         self._seal.set_starts(starts)
 
     def set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
-        """Where a member is, by the ledger; its own claim goes before."""
+        """Set a member's addresses from the cluster state. The address that it gossips itself takes precedence."""
         self._swim.set_addresses(trio.current_time(), node_id, addresses)
         self._changed()
 
     def set_keyring(self, keyring: KeyRing) -> None:
-        """The mesh's gossip keys as the ledger has them now, newest first."""
+        """Set the gossip encryption keys from the cluster state, newest first."""
         self._seal.set_ring(trio.current_time(), keyring)
 
     def announce_away(self, until_ms: int) -> None:
-        """Plan to be away until that wall time, without alarm; 0 ends it early. `told` waits until others know."""
+        """Announce a planned absence until the wall time `until_ms`, during which this node is not suspected.
+
+        Pass 0 to end it early. Use `told` to wait until the announcement has been broadcast.
+        """
         now = trio.current_time()
         self._swim.set_wall_clock(now, self._clock())
         self._swim.announce_away(now, until_ms)
         self._changed()
 
     async def leave(self, deadline: float) -> None:
-        """Say goodbye and wait until it is told often enough, at most until the deadline."""
+        """Announce a graceful leave, and wait until the broadcast finishes or the deadline passes."""
         self._swim.leave(trio.current_time())
         self._changed()
         await self.told(deadline)
 
     async def told(self, deadline: float) -> None:
-        """Wait until what this node last said of its presence was told often enough, at most until the deadline."""
+        """Wait until this node's latest status (here, away or left) is fully broadcast, or the deadline passes."""
         if self._told.is_set():
             self._told = trio.Event()
         self._driver.wake()
@@ -288,7 +291,7 @@ class Gossip:
         self._view = None
         self._driver.wake()
 
-    # What comes in.
+    # Network input.
 
     async def _receive(self, datagrams: Datagrams) -> None:
         while True:
@@ -308,7 +311,7 @@ class Gossip:
                     self._watchers.tell(HeardAt(sender, source))
                 self._swim.receive(now, sender, packet, source=source)
                 if self._peers.straight_silent_s(sender) == inf:
-                    self._peers.peer_seen(sender)  # after a cut that others bridged nobody was dead, and no news comes
+                    self._peers.peer_seen(sender)  # a partial partition heals without a MemberAlive event
             self._driver.look()
 
     def _receive_on_link(self, caller: Caller, message: LinkPacket) -> None:
@@ -332,7 +335,7 @@ class Gossip:
                     case LinkClosed(node_id=node_id, by_kernel=True):
                         self._swim.peer_link_closed(now, node_id)
                     case LinkClosed(node_id=node_id):
-                        self._dial(node_id)  # an edge may have closed the only path that gossip has
+                        self._dial(node_id)  # a proxy may have closed the only path that gossip has
                     case LinksLagged():
                         for node_id in self._peers.linked():
                             self._note_link(now, node_id)
@@ -355,7 +358,7 @@ class Gossip:
         self._changed()
         return reply
 
-    # What is to be done.
+    # Effects.
 
     def _perform(self, output: Output) -> None:
         assert self._datagrams is not None and self._nursery is not None, "the driver runs within run()"
@@ -393,7 +396,7 @@ class Gossip:
         self._datagrams.look_up(send.address, self._nursery)
         try:
             datagram = self._seal.seal(now, send.payload)
-        except FailedError:  # no key yet: the ledger brings one; until then this node is heard over links alone
+        except FailedError:  # no key yet; until the cluster state provides one, gossip uses only links
             return False
         return self._datagrams.send_nowait(send.address, datagram)
 
@@ -410,7 +413,7 @@ class Gossip:
         self._driver.wake()
 
     async def _exchange(self, exchange: Exchange) -> None:
-        """One push-pull conversation, over the link; it opens one if there is none."""
+        """Run one push-pull exchange with a peer, connecting to it first if necessary."""
         complete = False
         try:
             conversation = self._swim.begin_exchange(trio.current_time(), exchange)

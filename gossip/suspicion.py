@@ -1,4 +1,4 @@
-"""A suspicion: it starts long and is shortened by every independent confirmation.
+"""The suspicion timeout, which starts long and shrinks with each independent confirmation.
 
 Source: Lifeguard (DSN'18) §III.B (dogpile); the shape of memberlist's `remainingSuspicionTime`, without its timer.
 """
@@ -12,18 +12,18 @@ from mesh.names import NodeId
 
 
 def suspicion_bounds(members: int, factor: float, stretch: float, interval_s: float) -> tuple[float, float]:
-    """The shortest and the longest suspicion, in seconds, in a mesh of that many members.
+    """Return the minimum and maximum suspicion timeout, in seconds, for a mesh of `members` nodes.
 
-    It grows with log n because the accused's refutation takes log n rounds to come back.
+    Both grow with log n, because a refutation takes log n gossip rounds to spread.
     """
     shortest = factor * max(1.0, log10(max(1, members))) * interval_s
     return shortest, shortest * stretch
 
 
 def suspicion_timeout(confirmations: int, expected: int, shortest_s: float, longest_s: float) -> float:
-    """How long a suspicion lasts in all, after so many confirmations of the expected ones.
+    """Return the total suspicion timeout after `confirmations` of the `expected` confirmations.
 
-    With nobody to confirm (two nodes) it is the shortest: waiting would bring no more proof.
+    If no node can confirm, as in a two-node mesh, return the minimum: waiting would add no evidence.
     """
     if expected < 1:
         return shortest_s
@@ -32,11 +32,11 @@ def suspicion_timeout(confirmations: int, expected: int, shortest_s: float, long
 
 
 class Suspicion:
-    """One member under suspicion at one incarnation.
+    """The suspicion timer for one member at one incarnation.
 
     Args:
-        accuser: Who began; its own repetition confirms nothing.
-        expected: Confirmations that bring the shortest timeout: K, or as many as there are others to ask.
+        accuser: The node that raised the suspicion. It cannot also confirm it.
+        expected: Confirmations needed for the minimum timeout: Lifeguard's K, or fewer in a small mesh.
     """
 
     def __init__(
@@ -64,18 +64,18 @@ class Suspicion:
         return tuple(self._confirmers)
 
     def confirm(self, accuser: NodeId) -> bool:
-        """Count an accuser; True if it was new and still needed, so that it is worth telling others."""
+        """Count a confirmation. Return whether it is new and still needed, and so should be rebroadcast."""
         if accuser == self.accuser or accuser in self._confirmers or len(self._confirmers) >= self._expected:
             return False
         self._confirmers.append(accuser)
         return True
 
     def deadline(self) -> float:
-        """When the member is declared dead."""
+        """Return the time at which the suspect will be declared dead."""
         return self.started + suspicion_timeout(
             len(self._confirmers), self._expected, self._shortest_s, self._longest_s
         )
 
     def postpone(self, by_s: float) -> None:
-        """We stood still for that long and heard no refutation; the accused gets its time back."""
+        """Extend the timeout after this node was paused for `by_s` and could not receive a refutation."""
         self.started += by_s

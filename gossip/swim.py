@@ -1,14 +1,13 @@
-"""Swim: who of the members is there, found out by all of them together. The machine that ties the parts.
+"""The I/O-free SWIM state machine, which combines probing, suspicion, dissemination and push-pull.
 
-Intuition: every node pokes one other per interval, each in its turn. No answer, and a few others are asked to poke
-too; still none, and the silent one is *suspected* aloud, so that it can object. What anyone learns rides on the pokes
-to the next ones. So each node sends the same few packets however large the mesh is, and a death is known everywhere
-within a few rounds.
+Each node pings one member per interval, round-robin. Without an ack it asks a few other members to ping the target. If
+that fails too, it broadcasts a suspicion, which the target can refute. Updates are piggybacked on probes. So the packet
+rate per node does not depend on the mesh size, and all nodes learn of a failure within a few rounds.
 
-Inputs change state, `take_output` drains what is to be done, `next_deadline` says when to come back (`mesh.machine`).
-Times are seconds on one monotonic clock; wall time is only for planned absences, and comes in by `set_wall_clock`.
+Inputs change state, `take_output` returns the effects, and `next_deadline` says when to call `tick`. Times are seconds
+on one monotonic clock. Wall time, from `set_wall_clock`, is used only for planned absences and to detect a suspend.
 
-Source: SWIM (DSN'02); Lifeguard (DSN'18); resurrection of the dead and push-pull as in memberlist and serf.
+Source: SWIM (DSN'02); Lifeguard (DSN'18); reconnection to dead members and push-pull as in memberlist and serf.
 """
 
 from __future__ import annotations
@@ -53,17 +52,17 @@ from mesh.names import NodeId
 
 
 class Swim:
-    """One node's membership machine.
+    """One node's SWIM state machine. It does no I/O.
 
     Args:
-        me: This node; never probed, never applied to.
-        address: host:port of its datagrams, told to others in its claim.
-        boot_counter, boot_nonce: Of this start.
-        sign, verify: Ed25519 by this node's key, and by anyone's.
-        silent_s: How long ago something came over the link to a member; `inf` without one.
-        transport_of: Tells which members have a link that carries gossip.
-        rng: The only source of chance.
-        now: The time of its making.
+        me: This node's id.
+        address: The UDP host:port that this node advertises.
+        boot_counter, boot_nonce: Identify the current boot.
+        sign, verify: Ed25519 signing with this node's key, and verification with any public key.
+        silent_s: Returns the seconds since data last arrived on a member's link, or `inf` without a link.
+        transport_of: Returns the transport of a member's link, or None if no link can carry gossip.
+        rng: The only source of randomness.
+        now: The current monotonic time.
     """
 
     def __init__(
@@ -119,14 +118,14 @@ class Swim:
         self._gossip_at = inf
         self._dissemination.push(self._presence.claim)
 
-    # What is asked of it.
+    # Queries.
 
     def view(self) -> dict[NodeId, MemberView]:
-        """Every member, this node included, in the order of their ids."""
+        """Return a snapshot of all members, including this node, sorted by id."""
         return view_of(self._members, self._records, self._presence, started=self._started)
 
     def state_of(self, node_id: NodeId) -> MemberState:
-        """The state of one member; UNKNOWN of a stranger."""
+        """Return a member's state, or UNKNOWN for a non-member."""
         member = self._members.get(node_id)
         return MemberState.UNKNOWN if member is None else member.state
 
@@ -139,7 +138,7 @@ class Swim:
 
     @property
     def claim_is_told(self) -> bool:
-        """Whether what this node last claimed was sent as often as it is worth, or there is nobody to hear it."""
+        """Whether this node's latest status has used up its retransmissions, or no live member can receive it."""
         if not self._dissemination.telling(self._me):
             return True
         return not any(member.state in HEARING for member in self._members)
@@ -172,10 +171,10 @@ class Swim:
     # Inputs from this node.
 
     def set_wall_clock(self, now: float, wall_ms: int) -> None:
-        """What the wall shows now; it ends planned absences, and orders nothing.
+        """Set the current wall time. It ends planned absences and is never used to order events.
 
-        When it leaps while the monotonic clock does not, this machine was suspended (or somebody set the clock):
-        what was heard before proves nothing now, so everyone gets a little time and we look again.
+        If it jumps ahead of the monotonic clock, the machine was suspended or its clock was set. Earlier observations
+        are then stale, so running timeouts are extended and a push-pull is started.
         """
         self._advance(now)
         offset_ms = wall_ms - round(now * 1000)
@@ -185,7 +184,7 @@ class Swim:
             self._stood_still(now, self._profile.probe_interval_s * 2)
 
     def set_members(self, now: float, keys: Mapping[NodeId, bytes]) -> None:
-        """The ledger's members and their public keys: only these exist."""
+        """Set the members and their public keys from the cluster state. All other nodes are ignored."""
         self._advance(now)
         gone, fresh = self._members.replace(now, keys)
         for node_id in sorted(gone):
@@ -194,7 +193,7 @@ class Swim:
         self._prober.greet(now, fresh)
 
     def set_addresses(self, now: float, node_id: NodeId, addresses: Iterable[str]) -> None:
-        """Where the ledger says that a member is; it is greeted there if it was never heard."""
+        """Set a member's addresses from the cluster state, and ping it soon if it is down or unknown."""
         self._advance(now)
         member = self._members.get(node_id)
         if member is None or member.ledger_addresses == tuple(addresses):
@@ -204,21 +203,21 @@ class Swim:
             self._prober.greet(now, (node_id,))
 
     def publish(self, now: float, record: NodeRecord) -> None:
-        """What this node says of itself; numbered, signed and told when due.
+        """Set this node's record, to be versioned, signed and broadcast when the rate limit allows.
 
         Raises:
-            ExhaustedError: It is too large; the last one stands.
+            ExhaustedError: The record is too large. The previous one stays in effect.
         """
         self._advance(now)
         self._records.publish(now, record)
 
     def leave(self, now: float) -> None:
-        """Say goodbye: nobody needs to suspect this node. It still answers until it stops."""
+        """Announce a graceful leave, so that this node is not suspected. It still answers probes until it stops."""
         self._advance(now)
         self._tell(now, self._presence.stand(Standing.LEFT))
 
     def announce_away(self, now: float, until_ms: int) -> None:
-        """Plan an absence until that wall time; 0 ends it."""
+        """Announce a planned absence until the wall time `until_ms`. Pass 0 to end it."""
         self._advance(now)
         wall_ms = self._wall_ms(now)
         if until_ms > wall_ms:
@@ -230,7 +229,7 @@ class Swim:
     # Inputs from the links.
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        """The kernel of a member closed its link: it may have died this instant, so look at once."""
+        """Probe a member immediately after its kernel closed the connection, because it may have just crashed."""
         self._advance(now)
         member = self._members.get(node_id)
         if member is None or member.state not in HEARING:
@@ -239,7 +238,7 @@ class Swim:
         self._prober.probe_urgently(now, member, link_closed=True)
 
     def peer_link_opened(self, now: float, node_id: NodeId, *, is_relayed: bool = False) -> None:
-        """A link to a member came up; if it was lost to us, compare everything with it now."""
+        """Handle a new connection to a member. Start a full push-pull if the member is not considered alive."""
         self._advance(now)
         member = self._members.get(node_id)
         if member is None:
@@ -252,12 +251,13 @@ class Swim:
             self._wishes.want(node_id, node_id)
 
     def want_links(self, now: float, linked: Iterable[NodeId]) -> None:
-        """In a small mesh, fetch something from every living member without a link: that opens one.
+        """Request push-pull exchanges that open missing connections and rediscover members considered down.
 
-        A link that its kernel closes is the fastest news of a death; a large mesh has its probes.
+        In a small mesh, fetch from every live member that has no connection, which opens one. A closed connection is
+        the fastest sign of a crash; a large mesh relies on probes.
 
-        With whom there is a link, and who is lost to us all the same, everything is compared: our datagrams may go to
-        an address that it has left, and when the link came up, one of the two did not know the other yet.
+        Also sync fully with each member that is connected but down or unknown. Datagrams may be going to its old
+        address, and one side may not have known the other when the connection opened.
         """
         self._advance(now)
         have = frozenset(linked)
@@ -269,17 +269,17 @@ class Swim:
                 self._wishes.want(member.node_id, member.node_id)
 
     def receive_stream_result(self, now: float, sequence: int, *, alive: bool) -> None:
-        """What `ProbeByStream` found. It counts only at the end of the round."""
+        """Record the result of a TCP fallback probe. It takes effect only at the end of the probe round."""
         self._advance(now)
         self._prober.stream_result(sequence, alive=alive)
 
     def send_failed(self, now: float, to: NodeId) -> None:
-        """A datagram never left this machine: whoever waits for its answer waits in vain."""
+        """Record that a packet could not be sent, so that probes of that member stop waiting for a direct ack."""
         self._advance(now)
         self._prober.send_failed(now, to)
 
     def begin_exchange(self, now: float, exchange: Exchange) -> Conversation:
-        """The asking side of a push-pull, to be carried over the link to `exchange.peer`."""
+        """Start a push-pull with `exchange.peer`, and return the initiator's state. The caller sends its requests."""
         self._advance(now)
         fetch = bool(exchange.wanted)
         return Conversation(
@@ -287,10 +287,10 @@ class Swim:
         )
 
     def receive_reply(self, now: float, conversation: Conversation, reply: PushPullReply) -> None:
-        """The peer's answer to `conversation.request`.
+        """Process the peer's reply to the current push-pull request.
 
         Raises:
-            ProtocolError: It does not fit; end the exchange as incomplete.
+            ProtocolError: The reply does not match the request. The caller must finish the exchange as incomplete.
         """
         self._advance(now)
         conversation.receive(reply)
@@ -301,7 +301,7 @@ class Swim:
         self._wishes.finished(now, peer, complete=complete)
 
     def answer(self, now: float, request: PushPull) -> PushPullReply:
-        """The answering side of a push-pull."""
+        """Handle a peer's push-pull request and return the reply."""
         self._advance(now)
         reply = self._knowledge.answer(request, lambda facts: self._merge(now, facts, news=False))
         self._plan_gossip(now)
@@ -310,10 +310,10 @@ class Swim:
     # Datagrams.
 
     def receive(self, now: float, sender: NodeId, packet: Packet, *, source: str = "") -> None:
-        """A packet that `sender` sealed.
+        """Process an authenticated gossip packet from `sender`.
 
         Args:
-            source: The host:port that it came from, or `LINK`. Answers return that way.
+            source: The host:port that it came from, or `LINK`. Replies take the same path.
         """
         self._advance(now)
         member = self._members.get(sender)
@@ -342,12 +342,12 @@ class Swim:
                 self._prober.acked(now, sender, sequence, source)
             case Nack(sequence=sequence):
                 self._prober.nacked(sender, sequence)
-            # A rumour asks nothing.
+            # A `Rumour` needs no reply.
         self._plan_gossip(now)
 
     def tick(self, now: float) -> None:
         self._advance(now)
-        self._runs = True  # what came before the first tick was waiting to be run, not standing still
+        self._runs = True  # a delay before the first tick is startup time, not a pause
         self._prober.tick(now)
         self._judgement.declare_due(now)
         if self._presence.standing is Standing.AWAY and self._presence.until_ms <= self._wall_ms(now):
@@ -364,13 +364,12 @@ class Swim:
             self._spread(now)
         self._plan_gossip(now)
 
-    # Steps.
+    # Internals.
 
     def _advance(self, now: float) -> None:
-        """Take note of the time. A timer that is much too late means that this node stood still, not the others.
+        """Advance the clock, and treat a very late timer as a pause of this node.
 
-        Answers may lie unread meanwhile, so rounds and suspicions get their time back, and this node trusts itself
-        less.
+        Replies may be unread after a pause, so probes and suspicions are extended and the local health score worsens.
         """
         passed_s = now - self._now
         if passed_s > self._profile.lag_s and self._runs:
@@ -391,7 +390,7 @@ class Swim:
         self._push_pull_at = min(self._push_pull_at, now)
 
     def _hear(self, now: float, statement: Statement, *, tell: bool = True) -> None:
-        """Apply a statement; a new suspicion of another's is looked into."""
+        """Apply an alive, suspect or dead message. A new suspicion of another member may trigger a local probe."""
         result = self._judgement.apply(now, statement, wall_ms=self._wall_ms(now), tell=tell)
         if result is Applied.NEWER and isinstance(statement, Suspect):
             member = self._members.get(statement.claim.body.node_id)
@@ -399,7 +398,7 @@ class Swim:
                 self._prober.check_suspect(now, member)
 
     def _hear_of_record(self, sender: NodeId, advert: RecordAdvert) -> None:
-        """Whoever tells of a record has it."""
+        """Schedule a fetch of an advertised record from the sender, if it is newer than the stored one."""
         version = (advert.boot_counter, advert.version)
         mine = advert.node_id == self._me
         held = self._records.own_version if mine else self._records.version(advert.node_id)
@@ -407,11 +406,11 @@ class Swim:
             self._wishes.want(sender, advert.node_id)
 
     def _merge(self, now: float, facts: MemberFacts, *, news: bool) -> None:
-        """Take what a push-pull brought.
+        """Merge one member's state, received by push-pull.
 
         Args:
-            news: It was fetched because somebody told of it, so it is worth telling on; what a newcomer learns
-                wholesale is known to all others already, unless it changes what this node thought.
+            news: The state was fetched because gossip announced it, so rebroadcast it. Otherwise rebroadcast it only if
+                it replaces an older state: the other members already have what a starting node learns in bulk.
         """
         statement, signed = facts.statement, facts.record
         member = self._members.get(facts.node_id)
@@ -428,12 +427,12 @@ class Swim:
                 self._dissemination.push(RecordAdvert(signed.node_id, signed.boot_counter, signed.version))
 
     def _tell(self, now: float, claim: Claim) -> None:
-        """Spread a new claim of this node, at once: it may be the last thing it does."""
+        """Broadcast this node's new status immediately, because the node may be about to stop."""
         self._dissemination.push(claim)
         self._gossip_at = now
 
     def _plan_gossip(self, now: float) -> None:
-        """News goes out soon, a little jittered so that what comes together travels together."""
+        """Schedule a broadcast if updates are queued, with a short random delay so that updates are batched."""
         if len(self._dissemination) == 0:
             self._gossip_at = inf
         elif self._gossip_at == inf:

@@ -1,4 +1,4 @@
-"""The members as they are shown to others: frozen, with the age of every fact."""
+"""Immutable, timestamped snapshots of the member list, for code outside the gossip package."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ class MemberView:
 
     node_id: NodeId
     state: MemberState
-    incarnation: int  # 0: no claim of it was heard
-    since: float  # in this state
+    incarnation: int  # 0: no alive message received yet
+    since: float  # when it entered this state
     record: NodeRecord | None
-    record_heard_at: float  # when it was last known to be what the member says of itself; -inf: never
+    record_heard_at: float  # when the record was last known to be current; -inf: never
     address: str  # host:port for datagrams, "" when none is known
-    heard_at: float = -inf  # a datagram of its own; -inf: never
-    is_indirect: bool = False  # it lives, and others alone reach it
+    heard_at: float = -inf  # when its last packet arrived; -inf: never
+    is_indirect: bool = False  # alive, but reachable only through other nodes
 
 
 @dataclass(frozen=True, slots=True)
 class SwimStatistics:
     members: int  # this node included
     awareness: int  # 0: healthy
-    rumours: int  # updates still to be told
-    lags: int  # times that this node stood still
-    refused: int  # statements and records that proved nothing
+    rumours: int  # updates queued for broadcast
+    lags: int  # times that this node was paused
+    refused: int  # statements and records rejected as invalid
     left_over: int  # times that an update did not fit into a datagram
-    pages_full: int  # messages of exchanges that could not hold all
+    pages_full: int  # push-pull messages that reached the size limit
 
 
 def view_of(members: Members, records: RecordBook, presence: Presence, *, started: float) -> dict[NodeId, MemberView]:
-    """Every member, this node included, in the order of their ids."""
+    """Return a snapshot of all members, including this node, sorted by id."""
     body = presence.claim.body
     mine = records.get(members.me)
     me = MemberView(
@@ -59,7 +59,7 @@ def _view(member: Member, records: RecordBook) -> MemberView:
     held = records.get(member.node_id)
     heard_at = -inf if held is None else held.heard_at
     if held is not None and member.record_told == records.version(member.node_id):
-        heard_at = max(heard_at, member.heard_at)  # its own packets say that there is none newer
+        heard_at = max(heard_at, member.heard_at)  # its latest packet confirms this record version
     return MemberView(
         member.node_id,
         member.state,

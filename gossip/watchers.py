@@ -1,4 +1,4 @@
-"""Those who watch gossip: a bounded channel each, and one `Lagged` in place of what a slow one missed."""
+"""Subscriptions to gossip events. Each has a bounded channel; dropped events are replaced by one `Lagged`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import trio
 from gossip.events import GossipEvent, Lagged
 
 QUEUE_MAX = 256
-"""Events a watcher may be behind; then it looks at the view again, which is cheaper than the events."""
+"""Events buffered per subscriber. Beyond this, rereading the member list is cheaper than replaying events."""
 
 
 class Watchers:
-    """Tells events to every watcher; never waits for one."""
+    """Delivers each gossip event to all subscribers without blocking."""
 
     def __init__(self, queue_max: int = QUEUE_MAX) -> None:
         self._queue_max = queue_max
@@ -22,7 +22,7 @@ class Watchers:
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[GossipEvent]]:
-        """A channel of what is told while the block is open."""
+        """Yield a channel that receives gossip events until the `with` block ends."""
         send, receive = trio.open_memory_channel[GossipEvent](self._queue_max)
         self._lagging[send] = False
         try:

@@ -1,7 +1,7 @@
-"""Whom to ask for what: push-pull conversations that are wanted, and those under way.
+"""The queue of pending and running push-pull exchanges.
 
-At most one conversation with a peer at a time; what comes up meanwhile waits for its end. After a failure the peer
-is left alone for a while: the datagrams that made us ask come again.
+At most one exchange runs per peer; later requests wait until it ends. After a failure, the peer's pending requests are
+dropped and it is not contacted for a short time. Later gossip packets trigger the requests again.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from gossip.outbox import Exchange
 from mesh.names import NodeId
 
 WANTED_MAX = 64
-"""Single members wanted from one peer; more than that is a whole comparison."""
+"""Maximum members fetched individually from one peer. Above this, a full push-pull runs instead."""
 
 UNANSWERED_S = 30.0
-"""A conversation that never reported its end is taken for dead after this."""
+"""A push-pull exchange that has not reported its end after this long is considered abandoned."""
 
 AFTER_FAILURE_S = 1.0
 
@@ -33,21 +33,21 @@ class _Peer:
 
 
 class Wishes:
-    """Bounded by the members: one entry a peer."""
+    """Pending push-pull requests, merged into one entry per peer."""
 
     def __init__(self) -> None:
         self._peers: dict[NodeId, _Peer] = {}
 
     def want(self, peer: NodeId, node_id: NodeId) -> None:
-        """Fetch what `peer` knows of `node_id`."""
+        """Queue a fetch of `node_id`'s gossip state from `peer`."""
         self._peers.setdefault(peer, _Peer()).wanted.add(node_id)
 
     def want_all(self, peer: NodeId) -> None:
-        """Compare everything with `peer`."""
+        """Queue a full push-pull with `peer`."""
         self._peers.setdefault(peer, _Peer()).whole = True
 
     def take(self, now: float) -> tuple[Exchange, ...]:
-        """The conversations to begin now."""
+        """Return the push-pull exchanges to start now, and mark their peers as busy."""
         begun: list[Exchange] = []
         for node_id in sorted(self._peers):
             entry = self._peers[node_id]
@@ -60,7 +60,7 @@ class Wishes:
         return tuple(begun)
 
     def finished(self, now: float, peer: NodeId, *, complete: bool) -> None:
-        """The conversation with `peer` is over."""
+        """Record the end of the exchange with `peer`. After a failure, drop its pending requests and back off."""
         entry = self._peers.get(peer, _Peer())
         if not complete:
             entry.busy_until = now + AFTER_FAILURE_S
@@ -68,10 +68,10 @@ class Wishes:
         elif entry.wishes:
             entry.busy_until = now
         else:
-            self._peers.pop(peer, None)  # nothing is left to remember
+            self._peers.pop(peer, None)
 
     def forget(self, node_id: NodeId) -> None:
-        """A member was removed."""
+        """Drop all requests to or about a removed member."""
         self._peers.pop(node_id, None)
         for entry in self._peers.values():
             entry.wanted.discard(node_id)

@@ -28,7 +28,10 @@ class Timing:
 DEFAULT = Timing(LAN, 1.0)
 
 PATIENT = Timing(WAN, 3.0)
-"""Elects after 1.5 to 3 s. That leaves time within the 5 s deadline of internal proposals, and a leader that is cut off
-steps down before its exclusive replicas can outlive the next leader's wait for them."""
+"""The profile for slow networks, with an election timeout of 1.5 to 3 s.
+
+That fits within the 5 s deadline of internal proposals. A partitioned leader also steps down early enough that its
+exclusive app replicas stop before the next leader stops waiting for them.
+"""
 
 TIMINGS = {"default": DEFAULT, "patient": PATIENT}

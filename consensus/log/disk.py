@@ -1,13 +1,13 @@
-"""The seam between what must be durable and the disk it lies on.
+"""The file system interface for durable state, implemented by the real disk and by the simulator.
 
-`Disk` is one flat folder of files, synchronous: the daemon calls it from its writer thread, the simulator from its
-event heap. What a failed call means is part of the contract, because guessing it is what loses data:
+`Disk` is one flat directory with synchronous calls: the daemon uses it from its writer thread, the simulator from its
+event queue. The meaning of each failure is part of the contract, because misreading one loses data:
 
-- `DiskError`: a write, a sync or a change of the folder failed. What the medium holds is unknown, and a later success
-  proves nothing (the kernel marks pages clean after it reported their loss), so the process ends and reads anew.
-- `NoSpace`: the file system is full. Nothing that was synced before is in doubt; the call had no effect that counts.
+- `DiskError`: a write, sync or directory change failed. The disk's contents are unknown, and a later success proves
+  nothing, because the kernel marks failed pages clean. The process must exit and recover from disk.
+- `NoSpace`: the file system is full. Previously synced data is safe, and the call counts as not performed.
 
-There is deliberately no truncate and no append: segment files are preallocated, and a write says where it goes.
+There is deliberately no truncate and no append: segment files are preallocated, and every write has an offset.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from mesh.errors import DiskError, ExhaustedError, MissingError
 from mesh.loop.allocator import unfilled
 
 AFTER_A_FAILURE = "the node stopped without losing acknowledged writes; check the disk, then start it again"
-"""What is on the medium is unknown, and a start finds out: it reads everything anew."""
+"""The hint shown with a `DiskError`. A restart is needed, because only recovery can establish what is on disk."""
 
 File = NewType("File", int)
-"""An open file of one disk; meaningless to another."""
+"""A handle to an open file, valid only for the `Disk` that returned it."""
 
 FILE_MODE = 0o600
 _UNREADABLE = frozenset({errno.EIO, errno.EBADMSG, errno.EUCLEAN})
@@ -33,14 +33,17 @@ _FAILURES = frozenset({errno.EIO, errno.ENOSPC, errno.EDQUOT, errno.EROFS})
 ZEROES = bytes(256 * 1024)
 
 SYNCED: int | None = getattr(os, "RWF_DSYNC", None)
-"""Of pwritev2(2): it returns when what it wrote is durable. Linux has it; some sandboxes refuse it."""
+"""The pwritev2(2) flag that makes a write durable before it returns. Linux only; some sandboxes reject it."""
 
 AT_ONCE: int | None = getattr(os, "RWF_NOWAIT", None)
-"""Of preadv2(2): it returns what is in memory, or nothing."""
+"""The preadv2(2) flag that reads only from the page cache and never blocks."""
 
 FORGOTTEN: int | None = getattr(os, "POSIX_FADV_DONTNEED", None)
-"""Of posix_fadvise(2). Memory that nobody uses is often the host's: a virtual machine gets it back page by page, which
-takes four times as long as to write a chunk into memory that was just let go."""
+"""The posix_fadvise(2) advice that evicts a file from the page cache, so that its pages can be reused.
+
+A virtual machine often has to fault unused memory in from its host, page by page. That takes four times as long as
+writing a chunk into recently freed pages.
+"""
 
 _NOT_KNOWN = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL})
 
@@ -52,41 +55,41 @@ class NoSpace(ExhaustedError):
 
 
 class Disk(Protocol):
-    """One folder. Names are plain file names; nothing here makes or enters another folder."""
+    """Synchronous file operations in one flat directory. Names are plain file names, without subdirectories."""
 
     def create(self, name: str) -> File:
-        """A new, empty file; one of that name must not exist. Durable only after `fsync` and `sync_folder`."""
+        """Create an empty file, which must not exist yet. It is durable only after `fsync` and `sync_folder`."""
 
     def open(self, name: str) -> File:
-        """An existing file, for reading and writing.
+        """Open an existing file for reading and writing.
 
         Raises:
-            MissingError: There is none of that name.
+            MissingError: The file does not exist.
         """
 
     def close(self, file: File) -> None:
-        """Give the descriptor back; syncs nothing."""
+        """Close the file without syncing it."""
 
     def size(self, file: File) -> int:
-        """Its length in bytes."""
+        """Return the file's length in bytes."""
 
     def read(self, file: File, offset: int, size_bytes: int) -> bytes:
-        """The bytes there; fewer only where the file ends."""
+        """Read `size_bytes` at `offset`. The result is shorter only at the end of the file."""
 
     def read_at_once(self, file: File, offset: int, size_bytes: int) -> bytes | bytearray | None:
-        """So many bytes, if the system has them in memory; None if it would have to wait for them, or can't tell."""
+        """Read from the page cache without blocking. Return None if the data is not cached or this is unsupported."""
 
     def pwrite(self, file: File, offset: int, payload: bytes) -> None:
-        """Write all of it. After a crash without `fsync` any part of it, in any order, may be there."""
+        """Write the whole payload at `offset`. After a crash before `fsync`, any subset of it may be on disk."""
 
     def fsync(self, file: File) -> None:
         """Return when everything written to the file, and its length, is durable. Never raises `NoSpace`."""
 
     def let_go(self, file: File) -> None:
-        """The system need not keep in memory what is durable of this file, and may begin to write the rest."""
+        """Advise the kernel to evict the file's clean pages from the page cache and to start writing the dirty ones."""
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:
-        """`pwrite`, then `fsync` of what was written: one call where the system has one."""
+        """Write the payload and make it durable, in one system call where possible."""
 
     def preallocate(self, file: File, size_bytes: int) -> None:
         """Fill a new file with zeroes up to this length, so that later writes need no space and no metadata."""
@@ -95,29 +98,29 @@ class Disk(Protocol):
         """Replace `new` by `old` atomically. Durable only after `sync_folder`."""
 
     def remove(self, name: str) -> None:
-        """Remove it, if it is there. Durable only after `sync_folder`."""
+        """Remove the file if it exists. The removal is durable only after `sync_folder`."""
 
     def list(self) -> tuple[str, ...]:
-        """The names of all files, sorted."""
+        """Return the names of all files, sorted."""
 
     def sync_folder(self) -> None:
-        """Return when all names made, changed and removed are durable."""
+        """Fsync the directory, making all creations, renames and removals durable."""
 
     def free_bytes(self) -> int:
-        """What may still be written here."""
+        """Return the available space on the file system, in bytes."""
 
 
 class RealDisk:
-    """A folder of the host's file system.
+    """A `Disk` backed by a directory of the host's file system.
 
     Args:
-        folder: Made if it is not there (its own name is synced in its parent).
-        is_there: It is, and durably.
+        folder: The directory. It is created if missing, and its parent is fsynced.
+        is_there: Skip that step, because the directory is known to exist durably.
     """
 
     def __init__(self, folder: Path, *, is_there: bool = False) -> None:
         self._folder = folder
-        self._within = f"{folder}/"  # to join paths took a tenth of what Python does for a chunk
+        self._within = f"{folder}/"  # `Path` joins cost a tenth of the Python time per chunk
         self._synced = SYNCED
         if is_there:
             return
@@ -168,7 +171,7 @@ class RealDisk:
         found = unfilled(size_bytes)
         try:
             is_whole = os.preadv(file, (found,), offset, AT_ONCE) == size_bytes
-        except OSError:  # it would wait, the file system knows no such read, or the next one says what is wrong
+        except OSError:  # would block, or unsupported; a real error is reported by the caller's blocking read
             return None
         return found if is_whole else None
 
@@ -183,7 +186,7 @@ class RealDisk:
             offset += written
 
     def fsync(self, file: File) -> None:
-        # fdatasync also makes a changed length durable; what it leaves out are times.
+        # fdatasync also makes a changed length durable; it skips only timestamps.
         try:
             os.fdatasync(file)
         except OSError as error:
@@ -191,7 +194,7 @@ class RealDisk:
 
     def let_go(self, file: File) -> None:
         if FORGOTTEN is not None:
-            with suppress(OSError):  # it was a hint
+            with suppress(OSError):  # only a hint
                 os.posix_fadvise(file, 0, 0, FORGOTTEN)
 
     def pwrite_synced(self, file: File, offset: int, payload: bytes) -> None:
@@ -216,7 +219,8 @@ class RealDisk:
         return DiskError(f"cannot make a write durable in {self._folder}", why=_reason(error), hint=AFTER_A_FAILURE)
 
     def preallocate(self, file: File, size_bytes: int) -> None:
-        # Written, not fallocated: an unwritten extent would cost a metadata change, and may cost space, at each write.
+        # Write zeroes instead of using fallocate: each write to an unwritten extent changes metadata and may need
+        # space.
         offset = self.size(file)
         while offset < size_bytes:
             count = min(len(ZEROES), size_bytes - offset)
@@ -260,10 +264,7 @@ class RealDisk:
 
 
 def replace_file(disk: Disk, name: str, payload: bytes) -> None:
-    """Put these bytes under this name: all of them or what was there before, whatever happens meanwhile.
-
-    Temporary file, fsync, rename, fsync of the folder: the one helper for it.
-    """
+    """Replace a file atomically and durably: write a temporary file, fsync, rename, and fsync the directory."""
     temporary = name + ".new"
     write_file(disk, temporary, payload)
     disk.rename(temporary, name)
@@ -271,8 +272,10 @@ def replace_file(disk: Disk, name: str, payload: bytes) -> None:
 
 
 def write_file(disk: Disk, name: str, payload: bytes) -> None:
-    """Have a new file with these bytes, which are durable, and its name not yet. One that an interrupted call has left
-    is gone. The system forgets them: they are for later, and to keep them all costs new memory for each."""
+    """Write and fsync a new file, replacing any leftover of the same name. The directory is not synced.
+
+    The file is then evicted from the page cache: it is not read soon, and caching each file would need fresh memory.
+    """
     disk.remove(name)
     file = disk.create(name)
     try:
@@ -284,7 +287,7 @@ def write_file(disk: Disk, name: str, payload: bytes) -> None:
 
 
 def read_file(disk: Disk, name: str) -> bytes:
-    """All of a file's bytes."""
+    """Return the whole contents of a file."""
     file = disk.open(name)
     try:
         return disk.read(file, 0, disk.size(file))
@@ -305,18 +308,17 @@ def _reason(error: OSError) -> str:
 
 
 def is_disk_failure(error: BaseException) -> bool:
-    """Whether this is the host's word that a disk failed, is full or takes no writes; any call may see it first."""
+    """Return whether the error is an `OSError` for a failed, full or read-only disk. Any file call may raise one."""
     return isinstance(error, OSError) and error.errno in _FAILURES
 
 
 def is_unreadable(error: DiskError) -> bool:
-    """Whether a read met bytes that the medium has lost: that is one damaged copy, not the end of the disk, which is
-    for writes to say."""
+    """Return whether a read hit unreadable data. That means one damaged copy; only write errors mean a failed disk."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in _UNREADABLE
 
 
 def disk_failure(error: OSError, doing: str, name: str) -> DiskError | NoSpace:
-    """What a failed call of the file system means (see above), as an error that a person can read."""
+    """Convert an `OSError` into `NoSpace` if the disk is full, or else into `DiskError`, with a readable message."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         hint = "free some space; writes resume automatically"
         return NoSpace("the disk is full", why=f"cannot {doing} {name}", hint=hint)

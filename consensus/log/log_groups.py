@@ -1,8 +1,8 @@
-"""Which groups need which segments of their common log, and what is done about one that holds on to old ones.
+"""Tracks which Raft groups need which segments of the shared log, and finds the groups that pin old segments.
 
-Segments go from the front alone, so one old entry keeps all that other groups have written since. Its group is asked to
-take a snapshot first (`stragglers`). One without a quorum cannot, for its last entries are neither committed nor given
-up: they are written once more, at the log's end (`stuck`).
+Segments are deleted only from the front, so one old entry retains everything that other groups have written since. Its
+group is first asked to take a snapshot (`stragglers`). A group without a quorum cannot, because its last entries are
+neither committed nor discarded. Its entries are copied to the end of the log instead (`stuck`).
 """
 
 from __future__ import annotations
@@ -12,18 +12,18 @@ from collections.abc import Mapping, Sequence
 from consensus.log.log_records import GroupLog
 
 STUCK_SHARE = 1 / 4
-"""Of all segments, at most, hold entries of a group that is carried: else as much would be written as is gained."""
+"""A group's entries are copied forward only if they span at most this share of all segments; more would gain little."""
 
 
 class GroupLogs(dict[int, GroupLog]):
-    """By their numbers; one that was never met has an empty log. `segments` are all of the log, the oldest first."""
+    """Each group's log metadata, by group id, created on first use. `segments` arguments list all, oldest first."""
 
     def __missing__(self, group: int) -> GroupLog:
         log = self[group] = GroupLog(group)
         return log
 
     def needless(self, segments: Sequence[int], bases: Mapping[int, int]) -> list[int]:
-        """Those at the front in which no group needs an entry, with these new bases; never the last one."""
+        """Return the leading segments, never the last, that no group needs after compacting up to `bases`."""
         needless: list[int] = []
         for segment in segments[:-1]:
             if any(log.needs(segment, bases.get(group, log.base)) for group, log in self.items()):
@@ -32,7 +32,7 @@ class GroupLogs(dict[int, GroupLog]):
         return needless
 
     def stragglers(self, segments: Sequence[int], segments_max: int) -> dict[int, int]:
-        """Of a log that has grown too long: which groups hold on to its older half, and up to which entry."""
+        """Return the groups that pin the old segments of an overlong log, each with its highest index in them."""
         if len(segments) <= segments_max or len(self) == 1:
             return {}
         old = segments[: -segments_max // 2]
@@ -40,7 +40,10 @@ class GroupLogs(dict[int, GroupLog]):
         return {group: index for group, index in highest.items() if index > self[group].base}
 
     def stuck(self, segments: Sequence[int], segments_max: int, *, but: int) -> dict[int, list[int]]:
-        """Of one that is twice as long: those who still need its first segment, each with all that it needs."""
+        """Return the groups whose entries should be copied forward, each with the segments that hold its entries.
+
+        These are groups that still pin the first segment when the log has reached twice `segments_max`.
+        """
         if len(segments) < 2 * segments_max:
             return {}
         needed = {

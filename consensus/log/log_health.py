@@ -1,4 +1,4 @@
-"""A failed write or sync is the end of a log store, whatever later calls would say."""
+"""Disables a log store permanently after a failed write or sync, even if later calls would succeed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from mesh.errors import DiskError
 
 
 class Health:
-    """`with health: …` around whatever writes."""
+    """A context manager for log writes. After one `DiskError`, every later use raises `DiskError` too."""
 
     def __init__(self) -> None:
         self._failure: str | None = None

@@ -1,7 +1,7 @@
-"""What the disk holds of one group's log, in memory: entries by reference, and which configuration acts where.
+"""An in-memory mirror of one group's durable log: its entries, and the configuration at each index.
 
-It changes when a write became durable, never before, so whatever is read here could be read after a power cut, too.
-Peers that copy the log are served from it, and a Raft replica is made from it.
+It is updated only after a write is durable, so everything in it would survive a power cut. It serves peers that pull
+the log, and provides the initial state of a Raft replica.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from consensus.raft.messages import RAFT, Configuration, EntryKind, LogEntry, Sn
 
 NO_MEMBERS = Configuration(frozenset(), frozenset(), frozenset())
 NOTHING = SnapshotMeta(0, 0, NO_MEMBERS)
-"""Before the first snapshot."""
+"""The placeholder metadata of a group that has no snapshot yet."""
 
 
 class LogMirror:
-    """Invariant: entries are base+1 … last without a gap; the snapshot is at or behind `base`.
+    """One group's durable log, in memory. It holds entries base+1 … last without gaps, and snapshot.index ≥ base.
 
     Args:
-        base: Entries up to this index are not there any more; a snapshot stands for them.
-        entries: What follows on `base`.
-        snapshot: The newest durable one. Entries that do not reach it, or contradict it, are of a log that it replaced.
+        base: The last compacted index. A snapshot covers the entries up to it.
+        entries: The entries after `base`.
+        snapshot: The newest durable snapshot. Entries that end before it or conflict with it belong to a replaced log.
     """
 
     def __init__(self, base: int, entries: Sequence[LogEntry], snapshot: SnapshotMeta) -> None:
         assert all(after.index == before.index + 1 for before, after in pairwise(entries)), "the log has a gap"
         self.snapshot = snapshot
         self._base = base
-        self._base_term = snapshot.term if snapshot.index == base else None  # of the entry there; None: not known
+        self._base_term = snapshot.term if snapshot.index == base else None  # the term of the entry at `base`, if known
         self._entries = list(entries)
         self._configurations: list[tuple[int, Configuration]] = [(snapshot.index, snapshot.configuration)]
         self._note_configurations(entries)
@@ -45,7 +45,7 @@ class LogMirror:
 
     @property
     def reaches_snapshot(self) -> bool:
-        """False if the log is of before an installed snapshot: a crash came before its reset."""
+        """Whether the log continues the snapshot. False after a crash between installing one and resetting the log."""
         index = self.snapshot.index
         if self._base == index and not self._entries:
             return True
@@ -54,11 +54,11 @@ class LogMirror:
         )
 
     def last_entry(self) -> tuple[int, int]:
-        """Its term and index."""
+        """Return the term and index of the last entry."""
         return self.term_at(self.last) or 0, self.last
 
     def term_at(self, index: int) -> int | None:
-        """The entry's term, 0 for index 0, None if it is compacted or not there."""
+        """Return the term of the entry at `index`: 0 for index 0, or None if the entry is compacted or absent."""
         if self._base < index <= self.last:
             return self._entries[index - self._base - 1].term
         if index == self.snapshot.index:
@@ -68,12 +68,12 @@ class LogMirror:
         return 0 if index == 0 else None
 
     def entries(self, first: int, last: int) -> tuple[LogEntry, ...]:
-        """Entries first … last, as far as they are there; `first` must not be compacted."""
+        """Return the existing entries from `first` to `last` inclusive. `first` must not be compacted."""
         assert first > self._base, f"entry {first} is compacted"
         return tuple(self._entries[first - self._base - 1 : max(0, last - self._base)])
 
     def batch(self, first: int, last: int, *, entries_max: int, bytes_max: int) -> tuple[LogEntry, ...]:
-        """As many of first … last as fit; at least one if there is one."""
+        """Return as many entries from `first` to `last` as fit the limits, and at least one if any exists."""
         found = self.entries(first, min(last, first + entries_max - 1))
         for count, entry in enumerate(found):
             bytes_max -= entry.size_bytes()
@@ -82,7 +82,7 @@ class LogMirror:
         return found
 
     def cut_before(self, index: int, keep_entries: int, keep_bytes: int) -> int:
-        """Up to where the log may go when a snapshot of this index is durable: a tail stays for those who copy it."""
+        """Return how far to compact after a snapshot at `index`, keeping a tail for peers that pull the log."""
         first = max(self._base, index - keep_entries)
         return index - tail_within(self.entries(first + 1, index), keep_bytes)
 
@@ -92,13 +92,13 @@ class LogMirror:
         return self._configurations[-1][1]
 
     def configuration_at(self, index: int) -> Configuration:
-        """What a snapshot at this index has to carry."""
+        """Return the configuration in effect at `index`, which a snapshot at that index must include."""
         return next(members for at, members in reversed(self._configurations) if at <= index)
 
-    # --- what became durable ----------------------------------------------------------------------------------
+    # --- updates after durable writes ---------------------------------------------------------------------------
 
     def note_written(self, write: GroupWrite) -> None:
-        """A write of this group is on the disk."""
+        """Apply a write that has become durable to the mirror."""
         if write.reset_to:
             self._base_term = self.term_at(write.reset_to)
             self._base, self._entries = write.reset_to, []
@@ -114,13 +114,13 @@ class LogMirror:
             self._note_configurations(write.entries)
 
     def note_snapshot(self, snapshot: SnapshotMeta) -> None:
-        """A newer snapshot is durable; the log is still there."""
+        """Record a newer durable snapshot, without dropping any entries."""
         self.snapshot = snapshot
         later = [(at, members) for at, members in self._configurations if at > snapshot.index]
         self._configurations = [(snapshot.index, snapshot.configuration), *later]
 
     def note_compacted(self, index: int) -> None:
-        """Entries up to `index` are not needed on the disk any more."""
+        """Drop the entries up to `index`, which a snapshot must cover."""
         assert index <= self.snapshot.index, "only what a snapshot stands for is compacted"
         if index > self._base:
             self._base_term = self.term_at(index)

@@ -1,7 +1,7 @@
-"""What a group writes to the log, as records, and what records read back mean for a group.
+"""Converts a Raft group's writes into log records, and replays records into the group's state.
 
-`GroupLog` is the one place that knows both directions: `note` when a write became durable, `replay` when the log is
-opened. It keeps entries only while the log is being opened; afterwards it knows where they lie, not what they say.
+`GroupLog` handles both directions: `note` after a write is durable, and `replay` when the log is opened. It holds
+entries only during recovery; afterwards it tracks only which segments contain them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mesh.names import NodeId
 from mesh.versioned import Codec
 
 STORED = Codec()
-"""The bodies of the small records; entries are stored as they are."""
+"""The codec for structured record bodies. A single entry's payload is stored unencoded."""
 
 _ENTRY_RECORDS = {
     EntryKind.NORMAL: RecordKind.ENTRY,
@@ -41,24 +41,24 @@ class StoredEntries:
 
 
 RUN_BYTES_MAX = 64 * 1024
-"""Of the entries that share a record."""
+"""Limit on the total payload of the entries that are packed into one record."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupWrite:
-    """What one group wants durable, in this order: epoch, hard state, reset, truncation, entries, commit."""
+    """One group's changes to persist, in this order: epoch, hard state, reset, truncation, entries, commit index."""
 
     group: int
     hard_state: HardState | None = None
     truncate_from: int | None = None
     entries: tuple[LogEntry, ...] = ()
-    reset_to: int = 0  # the log starts anew behind this index; a snapshot of it is durable already; 0: no reset
-    commit: int = 0  # known to be committed: lets a restart apply before there is a leader; 0: nothing new
+    reset_to: int = 0  # restart the log after this index, which a durable snapshot covers; 0: no reset
+    commit: int = 0  # lets a restarted node apply entries before a leader is elected; 0: unchanged
     epoch: int = 0  # 0: unchanged
-    announced: int = 0  # the number of an epoch that somebody is about to open; goes with `epoch`
+    announced: int = 0  # the epoch number that a pending recovery has announced; written only with `epoch`
 
     def noting(self, commit: int) -> GroupWrite:
-        """The same, and that so much is committed; `replace` would take ten times as long, before every write."""
+        """Return a copy with a new commit index. `dataclasses.replace` is ten times slower, and this is a hot path."""
         return GroupWrite(
             self.group,
             self.hard_state,
@@ -71,11 +71,11 @@ class GroupWrite:
         )
 
     def is_empty(self) -> bool:
-        """True if there is nothing to write."""
+        """Return whether there is nothing to write."""
         return self == GroupWrite(self.group)
 
     def records(self) -> list[Record]:
-        """The records that say it."""
+        """Return the log records for this write, in order."""
         group = self.group
         records: list[Record] = []
         if self.epoch:
@@ -86,7 +86,7 @@ class GroupWrite:
             records.append(Record(RecordKind.RESET, group, self.reset_to, 0, b""))
         if self.truncate_from is not None:
             records.append(Record(RecordKind.TRUNCATE, group, self.truncate_from, 0, b""))
-        if len(self.entries) == 1:  # as most are: somebody waits for it
+        if len(self.entries) == 1:  # fast path for the most common, latency-sensitive case
             records.append(_entry_record(group, self.entries))
         else:
             records += [_entry_record(group, run) for run in _runs(self.entries)]
@@ -97,7 +97,7 @@ class GroupWrite:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """A group as its log remembers it. `entries` follow on `base` without a gap; a snapshot stands for the rest."""
+    """A group's state as recovered from the log. `entries` start at `base` + 1; a snapshot covers earlier ones."""
 
     hard_state: HardState
     base: int
@@ -108,31 +108,31 @@ class Recovered:
 
 
 def recovered_from(first: GroupWrite) -> Recovered:
-    """What a new group's first write will read like after a restart."""
+    """Return the state that recovery would produce from a new group's first write alone."""
     return Recovered(first.hard_state or HardState(0, None), 0, first.entries, first.commit, first.epoch)
 
 
 @dataclass(slots=True)
 class GroupLog:
-    """One group's newest small records, and the segments its entries lie in."""
+    """One group's log metadata (hard state, base, commit index, epoch) and the segments that hold its entries."""
 
     group: int
     hard_state: HardState = field(default_factory=lambda: HardState(0, None))
-    base: int = 0  # entries up to this one are not needed
+    base: int = 0  # the last compacted index
     commit: int = 0
     epoch: int = 0
-    announced: int = 0  # the highest number of an epoch that anybody was about to open
-    small_in: int = 0  # the oldest segment in which one of the above may stand; 0: none was written
-    last: int = 0  # while opening, 0 also means that the first entry was not met yet
+    announced: int = 0  # the highest epoch number announced by any recovery
+    small_in: int = 0  # the oldest segment that may hold a current metadata record; 0: none written
+    last: int = 0  # during recovery, 0 also means that no entry has been read yet
     highest: dict[int, int] = field(default_factory=dict)  # segment → highest live entry in it
     entries: list[LogEntry] = field(default_factory=list)  # only while opening
 
     def needs(self, segment: int, base_index: int) -> bool:
-        """True if an entry above `base_index` lies in this segment."""
+        """Return whether the segment holds an entry of this group after `base_index`."""
         return self.highest.get(segment, 0) > base_index
 
     def small_records(self) -> list[Record]:
-        """The newest small records, to be written anew before the segment that holds them goes."""
+        """Return the group's current metadata as records, to be rewritten before their segment is deleted."""
         records = [_hard_state_record(self.group, self.hard_state)]
         if self.epoch:
             records.append(Record(RecordKind.EPOCH, self.group, self.epoch, self.announced, b""))
@@ -143,12 +143,12 @@ class GroupLog:
         return records
 
     def carried(self, records: Iterable[Record]) -> list[Record]:
-        """All its entries once more, out of the records of the segments that it needs.
+        """Return copies of all the group's live entries, taken from `records`, to be appended at the end of the log.
 
-        The last comes first: whatever a power cut leaves of them then leads up to the next entry that is written.
+        The copies are in reverse order, so that any part that survives a power cut is contiguous with the next entry.
 
         Raises:
-            DamagedError: One is missing.
+            DamagedError: An entry is missing from `records`.
         """
         found = {
             entry.index: entry for record in records if record.group == self.group for entry in _entries_in(record)
@@ -162,7 +162,7 @@ class GroupLog:
         return carried
 
     def note(self, write: GroupWrite, segment: int) -> None:
-        """The write is durable, in this segment."""
+        """Update the group's metadata after `write` became durable in `segment`."""
         if write.epoch or write.commit or write.hard_state is not None or write.reset_to:
             self.small_in = self.small_in or segment
         self.hard_state = write.hard_state or self.hard_state
@@ -181,10 +181,10 @@ class GroupLog:
             self.highest[segment] = entry.index
 
     def replay(self, record: Record, segment: int) -> None:
-        """Take in a record that stands in the log.
+        """Apply one record read from the log during recovery.
 
-        The first records met may belong to entries whose earlier ones went with a compaction that is recorded
-        further on, so nothing is said about gaps before `finish`, except within the entries themselves.
+        The log may start in the middle of the group's entries, with the compaction that explains this recorded later.
+        So only gaps between entries are detected here; `finish` checks for a gap at the start.
         """
         match record.kind:
             case RecordKind.ENTRY | RecordKind.CONFIG_ENTRY | RecordKind.NOOP_ENTRY | RecordKind.ENTRIES:
@@ -215,10 +215,10 @@ class GroupLog:
         self.small_in = self.small_in or segment
 
     def finish(self) -> None:
-        """All records were met.
+        """Complete recovery after the last record: drop compacted entries and check for a gap at the start.
 
         Raises:
-            DamagedError: Entries are missing between what snapshots cover and what the log holds.
+            DamagedError: Entries are missing between the compacted prefix and the first entry in the log.
         """
         self.entries = [entry for entry in self.entries if entry.index > self.base]
         if self.entries and self.entries[0].index != self.base + 1:
@@ -226,7 +226,7 @@ class GroupLog:
         self.last = self.entries[-1].index if self.entries else self.base
 
     def recovered(self) -> Recovered:
-        """What was read; the entries are handed over and forgotten."""
+        """Return the recovered state. The entries are released, so only the first call includes them."""
         entries, self.entries = tuple(self.entries), []
         return Recovered(self.hard_state, self.base, entries, self.commit, self.epoch, self.announced)
 
@@ -237,7 +237,7 @@ class GroupLog:
         self.last = self.highest[segment] = entry.index
 
     def _replay_carried(self, entry: LogEntry, segment: int) -> None:
-        """It is news only if the segment is gone in which it stood first."""
+        """Replay an entry that was copied forward. It is used only if its original segment has been deleted."""
         if not self.entries or entry.index == self.entries[0].index - 1:
             self.entries.insert(0, entry)
             self.last = self.entries[-1].index
@@ -274,7 +274,7 @@ def _entries_in(record: Record) -> list[LogEntry]:
 
 
 def _runs(entries: Sequence[LogEntry]) -> Iterator[Sequence[LogEntry]]:
-    """What goes into one record: to seal a record costs more than to write what stands in it."""
+    """Split entries into runs that each share one record, because encrypting a record costs more than writing it."""
     normal = EntryKind.NORMAL
     start = size = 0
     for place, entry in enumerate(entries):

@@ -1,14 +1,14 @@
-"""The log of all groups of a node: one writer, one fsync a batch.
+"""The write-ahead log shared by all Raft groups of a node, with one writer and one fsync per batch.
 
     log/0000000000000001.log   segments, numbered without gaps; only the last one is written
-    log/ballast                space that is given back when the disk is full
+    log/ballast                reserved space, released when the disk is full
 
-All groups' records stand mixed in one chain of segments; opening the store reads them once, and `recovered` hands
-each group's part over. From then on the store keeps no entry in memory, only which segment each group still needs.
-Compaction removes whole segments from the front; a group's newest small records (hard state, base, commit, epoch)
-are written anew before the segment that held them goes.
+All groups' records are interleaved in one chain of segments. Opening the store reads them once, and `recovered` returns
+each group's state. After that the store keeps no entries in memory, only which segments each group needs. Compaction
+deletes whole segments from the front, after rewriting any current metadata records (hard state, base, commit, epoch)
+that they hold.
 
-The store decides nothing about Raft: it writes what it is told, in the order it is told.
+The store makes no Raft decisions. It writes what it is given, in order.
 """
 
 from __future__ import annotations
@@ -44,17 +44,17 @@ SUFFIX = ".log"
 TEMPORARY = ".new"
 SPARE = "spare" + TEMPORARY
 USED = ".used" + TEMPORARY
-"""Of a segment that nobody needs any more, and whose file will be the spare: to give its room back to the file system
-and to ask for as much again costs the disk more than the zeroes."""
+"""The suffix of an obsolete segment file kept for reuse. Zeroing it is cheaper than freeing and reallocating it."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogOptions:
-    """Sizes of the files.
+    """The sizes of the log's files.
 
-    A segment should hold several of the largest batches; small ones come back sooner at compaction. etcd takes
-    64 MiB, for one busy group; a ledger writes some KiB a minute. The ballast is two segments, so that with the disk
-    full there is room to vote, to hand over and to compact. For `segments_max` see `log_groups`.
+    A segment should hold several of the largest batches, but smaller segments are reclaimed sooner. etcd uses 64 MiB
+    for one busy group; the cluster state writes a few KiB per minute. The ballast (reserved space) is two segments, so
+    that a node with a full disk can still vote, transfer leadership and compact. Beyond `segments_max` segments, the
+    groups that pin old ones are asked to take snapshots.
     """
 
     segment_bytes: int = 4 * 1024 * 1024
@@ -75,15 +75,15 @@ class LogStatistics:
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """What one sync makes durable, sealed for the place where it is to stand."""
+    """The records made durable by one fsync, encrypted for the position at which they will be written."""
 
     records: Sequence[Record]
     sealed: bytes
-    chain: int  # behind it
+    chain: int  # the CRC of its last record
 
 
 class LogStore:
-    """Open with `LogStore.open`; afterwards one thread at a time may call it."""
+    """The on-disk log of all Raft groups. Create it with `LogStore.open`, and use it from one thread at a time."""
 
     def __init__(self, disk: Disk, key: bytes, random_bytes: Callable[[int], bytes], options: LogOptions) -> None:
         self._disk = disk
@@ -97,12 +97,12 @@ class LogStore:
         self._batches, self._asked_at = 0, (0, 0)
         self._low_space = False
         self._has_spare = False
-        self._lacked_room = False  # for a spare, since this segment was begun
-        self._used: deque[str] = deque()  # old files, one at the most, for the next spare
+        self._lacked_room = False  # creating a spare failed for lack of space during the current segment
+        self._used: deque[str] = deque()  # at most one old segment file, to be recycled as the next spare
         self._file: File | None = None
         self._cipher: SegmentCipher
         self._end = HEADER_BYTES
-        self._remains_to = 0  # so far may reach what found no room, and stands in the file all the same
+        self._remains_to = 0  # the end offset of possible leftovers from writes that failed with `NoSpace`
         self._chain = 0
         self._capacity = 0
         self.store_id = b""
@@ -117,18 +117,18 @@ class LogStore:
         random_bytes: Callable[[int], bytes],
         options: LogOptions = DEFAULT_OPTIONS,
     ) -> LogStore:
-        """The store in this folder; an empty folder becomes a new store with a new `store_id`.
+        """Open and recover the log in a directory. An empty directory becomes a new store with a new `store_id`.
 
         Args:
-            disk: The folder of the log, and of nothing else.
+            disk: A directory that contains only the log.
             key: 32 bytes, the node's key for data at rest.
-            random_bytes: Where store id, salts and nonces come from; the simulator passes its own.
-            options: Sizes.
+            random_bytes: The source of the store id, salts and nonces; the simulator passes its own.
+            options: File sizes.
 
         Raises:
-            DamagedError: Something that was synced is missing or altered. Nothing was changed.
+            DamagedError: Synced data is missing or corrupt. Nothing was changed.
             DiskError: The disk failed.
-            NoSpace: A new store, and no room for it.
+            NoSpace: There is no space to create a new store.
         """
         store = cls(disk, key, random_bytes, options)
         names = disk.list()
@@ -146,31 +146,31 @@ class LogStore:
         return store
 
     def groups(self) -> tuple[int, ...]:
-        """The groups that the log knows."""
+        """Return the ids of the groups in the log, sorted."""
         return tuple(sorted(self._groups))
 
     @property
     def is_empty(self) -> bool:
-        """Nothing was ever written."""
+        """Whether no group has ever written to the log."""
         return not self._groups
 
     def recovered(self, group: int) -> Recovered:
-        """What the log held of this group when it was opened; its entries are handed over once."""
+        """Return the group's state as recovered when the log was opened. Only the first call includes the entries."""
         return self._groups.get(group, GroupLog(group)).recovered()
 
     def seal(self, batch: Sequence[GroupWrite]) -> Unit:
-        """What `write` would write of this batch now."""
+        """Encode and encrypt a batch for the log's current end, without writing it."""
         return self._seal([record for write in batch for record in write.records()])
 
     def write(self, batch: Sequence[GroupWrite], unit: Unit | None = None) -> None:
-        """Make all of it durable: one write, one fsync.
+        """Make a batch durable with one write and one fsync.
 
         Args:
-            batch: What the groups want.
-            unit: The same, sealed, if nothing was written since.
+            batch: The groups' writes.
+            unit: The result of `seal(batch)`, valid only if nothing has been written since.
 
         Raises:
-            NoSpace: Nothing of it counts as written; the same batch may be tried again later.
+            NoSpace: No part of the batch counts as written. It may be retried later.
             DiskError: The process must end; every later call raises too.
         """
         unit = unit or self.seal(batch)
@@ -178,21 +178,21 @@ class LogStore:
             return
         with self._health:
             self._append(unit)
-            # Behind entries the note that they are committed soon follows, and says as much.
+            # Entries need no mark: their COMMIT record soon follows and also proves that they were synced.
             if self._remains_to > self._end or not any(write.entries for write in batch):
                 self._mark()
         for write in batch:
             self._groups[write.group].note(write, self._segments[-1])
-        # No compaction follows a snapshot from elsewhere, which replaces a group's log as a whole.
+        # Free segments now, because no compaction follows a received snapshot that resets a group's log.
         if any(write.reset_to for write in batch) and (needless := self._groups.needless(self._segments, {})):
             with suppress(NoSpace), self._health:
                 self._write_beyond(needless, [])
                 self._remove_segments(needless)
 
     def compact(self, group: int, index: int) -> None:
-        """Note that the group needs nothing up to `index` any more, and remove segments that nobody needs.
+        """Record that the group's entries up to `index` are obsolete, and delete the segments that no group needs.
 
-        Call it only when the snapshot that covers those entries is durable. Raises as `open`.
+        Call it only after the snapshot that covers those entries is durable. It raises the same errors as `open`.
         """
         log = self._groups[group]
         if index <= log.base:
@@ -208,16 +208,16 @@ class LogStore:
             self._remove_segments(needless)
 
     def stragglers(self) -> dict[int, int]:
-        """See `GroupLogs.stragglers`."""
+        """Return the groups that pin old segments of an overlong log, each with the index to compact up to."""
         return self._groups.stragglers(self._segments, self._options.segments_max)
 
     def new_stragglers(self) -> dict[int, int]:
-        """The same, if a segment has come or gone since the last call."""
+        """Return the groups that pin old segments, but only if a segment was added or deleted since the last call."""
         before, self._asked_at = self._asked_at, (self._segments[0], self._segments[-1])
         return {} if before == self._asked_at else self.stragglers()
 
     def restore_space(self) -> bool:
-        """Put the ballast back if there is room again; True when writes need not be held back (any more)."""
+        """Recreate the reserved-space file if there is room again, and return whether normal writes may proceed."""
         if self._low_space and self._disk.free_bytes() >= 3 * self._options.ballast_bytes:
             with self._health:
                 self._restore_ballast()
@@ -225,7 +225,7 @@ class LogStore:
 
     @property
     def low_space(self) -> bool:
-        """True since the ballast was given up: go read-only, hand over leadership, say so."""
+        """Whether the reserved space is in use. The node should go read-only, transfer leadership and report it."""
         return self._low_space
 
     def statistics(self) -> LogStatistics:
@@ -233,15 +233,15 @@ class LogStore:
 
     @property
     def wants_spare(self) -> bool:
-        """Whether it is time for `make_spare`."""
+        """Whether to preallocate the next segment now: the current one is half full and no spare is ready."""
         has_room = not self._low_space and not self._lacked_room
         return has_room and not self._has_spare and 2 * self._end > self._capacity
 
     def make_spare(self) -> None:
-        """Have the file of the next segment ready, for to fill it with zeroes takes as long as many writes.
+        """Preallocate the next segment's file in advance, because zeroing it takes as long as many writes.
 
-        One other thread may call it while this store is used: until `_has_spare` is set the files are its own, and from
-        then on, until it is taken back, they are the others'.
+        One other thread may call this while the store is in use. That thread owns the spare files until it sets
+        `_has_spare`; the writer then owns them until it clears the flag.
 
         Raises:
             DiskError: The process must end; every later call raises too.
@@ -256,12 +256,12 @@ class LogStore:
                 else:
                     make_zeroed(self._disk, SPARE, self._options.segment_bytes)
             except NoSpace:
-                self._lacked_room = True  # and others may need the little there is: not again for this segment
+                self._lacked_room = True  # leave the remaining space alone until the next segment
             else:
                 self._has_spare = True
 
     def close(self) -> None:
-        """Give the file back; everything written is durable already."""
+        """Close the current segment file. All writes are already durable."""
         if self._file is not None:
             self._disk.close(self._file)
             self._file = None
@@ -272,14 +272,14 @@ class LogStore:
         return Unit(records, *self._cipher.seal_unit(records, self._end, self._chain))
 
     def _append(self, unit: Unit) -> None:
-        """Into the current segment if it fits, else into a new one, so that a unit never spans two."""
+        """Write one fsync unit to the current segment, or to a new one if it does not fit. It never spans two."""
         needed_bytes = len(unit.sealed) + MARK_BYTES
         if self._end + needed_bytes > self._capacity:
             self._add_segment(self._segments[-1] + 1, HEADER_BYTES + needed_bytes)
             unit = self._seal(unit.records)
         try:
             self._write_unit(unit)
-        except NoSpace:  # preallocated, and yet: a file system that copies on write
+        except NoSpace:  # possible despite preallocation on a copy-on-write file system
             self._give_up_ballast()
             self._write_unit(unit)
         self._batches += 1
@@ -296,16 +296,16 @@ class LogStore:
         self._chain = unit.chain
 
     def _mark(self) -> None:
-        """Say behind the unit that it was synced; the next unit overwrites it, hence the chain leaves it out."""
+        """Write a marker that shows the last write was synced. It is outside the CRC chain and gets overwritten."""
         assert self._file is not None
         mark, _ = self._cipher.seal_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self._end, self._chain)
         try:
             self._disk.pwrite(self._file, self._end, mark)
         except NoSpace:
-            return  # it only narrows a doubt; the unit itself is durable
+            return  # the mark only helps to detect corruption; the unit itself is durable
 
     def _add_segment(self, number: int, needed_bytes: int) -> None:
-        """Make a segment and write to it from now on; everything before it is synced by now."""
+        """Create a segment and make it the current one. All earlier segments are already synced."""
         header = SegmentHeader(number, self.store_id, self._random_bytes(SALT_BYTES), self._chain)
         size_bytes = max(self._options.segment_bytes, needed_bytes)
         try:
@@ -327,7 +327,7 @@ class LogStore:
             make_zeroed(self._disk, ready, size_bytes, encode_header(header))
         self._disk.rename(ready, name)
         if is_spare:
-            self._has_spare = False  # not before: another thread makes the next one, of the same name
+            self._has_spare = False  # only after the rename: another thread reuses the name for the next spare
         self._disk.sync_folder()
 
     def _use(self, header: SegmentHeader, capacity: int, end: int, chain: int) -> None:
@@ -342,7 +342,7 @@ class LogStore:
     # --- compaction and space ---------------------------------------------------------------------------------
 
     def _write_beyond(self, needless: Sequence[int], records: list[Record]) -> None:
-        """Write these, behind the small records that would go with those segments."""
+        """Append `records`, preceded by copies of any group metadata stored in the segments about to be deleted."""
         moved = [log for log in self._groups.values() if needless and 0 < log.small_in <= needless[-1]]
         if records := [record for log in reversed(moved) for record in log.small_records()] + records:
             self._append(self._seal(records))
@@ -351,7 +351,7 @@ class LogStore:
             log.small_in = self._segments[-1]
 
     def _carry_stuck(self, *, but: int) -> None:
-        """Write anew the entries of groups that keep the log from shrinking, as far as there is room."""
+        """Copy the entries of groups that pin old segments to the end of the log, if space allows."""
         for group, segments in self._groups.stuck(self._segments, self._options.segments_max, but=but).items():
             log = self._groups[group]
             records = log.carried(record for number in segments for record in self._records_in(number))
@@ -365,7 +365,7 @@ class LogStore:
 
     def _remove_segments(self, segments: Sequence[int]) -> None:
         for segment in segments:
-            # One by one: were two removals reordered by a crash, the hole between segments would look like damage.
+            # Sync after each removal. If a crash reordered two, the gap between segments would look like corruption.
             name = _name(segment)
             is_of_use = not self._used and not self._low_space
             is_of_use = is_of_use and size_of_file(self._disk, name) == self._options.segment_bytes
@@ -375,13 +375,13 @@ class LogStore:
                 self._disk.remove(name)
             self._disk.sync_folder()
             if is_of_use:
-                self._used.append(name + USED)  # not before the old name is gone for good: it will be overwritten
+                self._used.append(name + USED)  # only once the rename is durable, because the file will be zeroed
             self._segments.remove(segment)
             for log in self._groups.values():
                 log.highest.pop(segment, None)
 
     def _give_up_ballast(self) -> None:
-        """Turn the ballast into free space, once, and a file that was to be a spare."""
+        """Free space by deleting any recycled segment and the reserved-space file. Raise `NoSpace` if that is gone."""
         while self._used:
             self._disk.remove(self._used.popleft())
         if self._low_space or BALLAST not in self._disk.list():
@@ -431,11 +431,11 @@ class LogStore:
             )
 
     def _settle_tail(self, scan: Scan) -> None:
-        """Make durable what was read, and zero what an interrupted write left behind it.
+        """Make the recovered end of the log durable, and zero the remains of a torn write after it.
 
-        The last unit may stand in the page cache alone: the process was killed before its fsync, or the fsync failed
-        and the kernel holds the pages for clean. It is written anew, so that nothing is ever built on it that a
-        power cut takes away; every unit before it was synced, or it would be the last. So were names, but for the last.
+        The last write may exist only in the page cache: the process was killed before its fsync, or the fsync failed
+        and the kernel marked the pages clean. It is rewritten, so that nothing depends on data that a power cut could
+        lose. All earlier writes were synced. Likewise, only the last directory change may be unsynced.
         """
         assert self._file is not None
         if tail := scan.last_unit + bytes(scan.torn_until - scan.end):

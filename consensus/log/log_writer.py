@@ -1,8 +1,8 @@
-"""The writer of a node's log: the writes of all groups that are ready when the disk is, together, with one fsync.
+"""Group commit for a node's log: the pending writes of all Raft groups share one fsync.
 
-A write begins and ends without a turn of the loop; the task sees to what is out of the ordinary. A failed write or sync
-raises `DiskError` out of `run`: the process ends and reads its disk anew. A full disk does not: proposals
-are refused, leadership is handed over, the write is tried again.
+A normal write starts and completes without an event-loop iteration; the `run` task handles only the unusual cases. A
+failed write or sync raises `DiskError` from `run`, and the process must exit and recover from disk. A full disk is not
+fatal: proposals are refused, leadership is transferred, and the write is retried.
 """
 
 from __future__ import annotations
@@ -22,39 +22,42 @@ from mesh.loop.clock import reader
 from mesh.loop.own_thread import OwnThread
 
 FULL_RETRY_S = 1.0
-"""Nothing signals that a disk has room again."""
+"""The retry interval while the disk is full. Polling is needed because no event signals free space."""
 
 PATIENCE_S = 0.001
 IMPATIENT_S = 0.01
-"""So long may this node's loop stand still for a write: to be woken for its end costs it more than most disks take.
-Whoever has waited in vain doesn't for a while, so that a slow disk holds up a tenth of all else at most."""
+"""How long the event loop stops blocking for log writes after one took longer than `PATIENCE_S`.
+
+Blocking for up to `PATIENCE_S` is cheaper than an asynchronous wake-up on most disks. This back-off limits the cost of
+a slow disk to a tenth of the loop's time.
+"""
 
 FORGIVEN_S = 0.1
-"""Of such whiles, after as long without any: a quick disk has a slow write now and then, and the next is quick."""
+"""Back-off credit that accrues while log writes are fast, so that one slow write does not disable blocking waits."""
 
 
 class LogUser(Protocol):
-    """Whose groups they are."""
+    """The callbacks through which the log writer notifies the host of the Raft groups."""
 
     def written(self, groups: Iterable[int]) -> None:
-        """The writes that these wanted last are durable."""
+        """Report that the latest writes of these groups are durable."""
 
     def crowded(self, stragglers: Mapping[int, int]) -> None:
-        """These groups are to do without their entries up to there (`LogStore.stragglers`)."""
+        """Ask these groups to snapshot and compact up to the given indexes, because they pin old segments."""
 
     def set_read_only(self, why: str) -> None:
-        """Take no proposals from now on; "" ends it."""
+        """Refuse proposals for the reason `why`, or accept them again if it is empty."""
 
     def disk_failed(self) -> None:
-        """Nothing may be said any more that rests on this disk."""
+        """Report a disk failure, after which no message that depends on durability may be sent."""
 
 
 class LogWriter:
-    """One batch at a time.
+    """Batches the writes of all Raft groups, and writes one batch at a time on a dedicated thread.
 
     Args:
-        store: The log.
-        user: Whose writes these are.
+        store: The on-disk log.
+        user: Notified of completed writes and disk problems.
     """
 
     def __init__(self, store: LogStore, user: LogUser) -> None:
@@ -63,8 +66,8 @@ class LogWriter:
         self._thread = OwnThread("log")
         self._writes: dict[int, GroupWrite] = {}
         self._compactions: dict[int, int] = {}
-        self._batch: dict[int, GroupWrite] = {}  # under way
-        self._is_idle = False  # the task waits, and nothing is under way
+        self._batch: dict[int, GroupWrite] = {}  # the batch being written
+        self._is_idle = False  # the task is waiting and no write is in progress
         self._now = reader()
         self._impatient_until = 0.0
         self._spare_wanted = trio.Event()
@@ -73,21 +76,21 @@ class LogWriter:
         self.batches = self.written = 0
 
     def want(self, group: int, write: GroupWrite) -> None:
-        """Have this written, with whatever else is wanted when the disk is ready; see `begin`."""
+        """Queue a group's write for the next batch, which `begin` starts."""
         self._writes[group] = write
 
     def want_compaction(self, group: int, index: int) -> None:
-        """Have the group's log forget what is up to this entry."""
+        """Queue a compaction of the group's log up to `index`."""
         self._compactions[group] = index
 
     def begin(self, *, may_wait: bool) -> Iterable[int]:
-        """Begin with what is wanted, unless something is under way: then it is next.
+        """Start the queued writes. If a batch is in progress, they start automatically after it.
 
         Args:
-            may_wait: For a moment, in here; then a quick disk has done it.
+            may_wait: Allow blocking for up to `PATIENCE_S`, within which a fast disk completes the write.
 
         Returns:
-            The groups whose writes are durable already.
+            The groups whose writes became durable during this call.
         """
         if not self._is_idle or not (self._writes or self._compactions):
             return ()
@@ -103,7 +106,7 @@ class LogWriter:
         return self._note_written()
 
     async def run(self) -> None:
-        """Write.
+        """Process writes and compactions until cancelled.
 
         Raises:
             DiskError: A durable write failed; the process has to end.
@@ -121,7 +124,7 @@ class LogWriter:
                 self._is_idle = False
 
     async def keep_spare(self) -> None:
-        """Have the log's next file made beside all this, in good time, until cancelled. Raises as `run`."""
+        """Preallocate the next segment file in the background when needed. Raises `DiskError` if the disk fails."""
         while True:
             await self._spare_wanted.wait()
             self._spare_wanted = trio.Event()
@@ -136,14 +139,14 @@ class LogWriter:
         self._thread.start(self._next())
 
     def _next(self) -> Callable[[], None]:
-        """All that is wanted, for the thread to do: little more than to write, for the loop is quicker at all else."""
+        """Return the writer thread's job for the queued writes. They are encrypted here, where that is faster."""
         self._batch, self._writes = self._writes, {}
         batch = list(self._batch.values())
         return partial(self._store.write, batch, self._store.seal(batch))
 
     async def _see_through(self) -> None:
-        """Batches, up to one that leaves more to do; while the disk is full, return now and then without any."""
-        await trio.lowlevel.checkpoint_if_cancelled()  # each write may bring the next
+        """Write batches until compaction or low space needs attention. While the disk is full, return periodically."""
+        await trio.lowlevel.checkpoint_if_cancelled()  # writes may follow each other indefinitely
         self._go_on()
         if not self.read_only:
             await self._thread.pass_on(self._is_routine, self._ended)
@@ -166,7 +169,7 @@ class LogWriter:
             self._is_idle = True
 
     def _is_routine(self) -> bool:
-        """Whether there is nothing to see to but the next write."""
+        """Return whether the fast path applies: no compaction is queued and the disk is not low on space."""
         return not (self._compactions or self.read_only or self._store.low_space)
 
     def _ended(self) -> None:
@@ -187,11 +190,11 @@ class LogWriter:
             self._user.crowded(stragglers)
 
     async def _insist(self) -> None:
-        """The disk is full: try again and again, while nothing that rests on this batch is said."""
+        """Retry the current batch until the full disk accepts it. The node is read-only and acknowledges none of it."""
         while True:
             self._set_read_only(True)
             await trio.sleep(FULL_RETRY_S)
-            await self._compact()  # this may be the room that is missing
+            await self._compact()  # this may free enough space
             try:
                 await self._thread.run(partial(self._store.write, list(self._batch.values())))
             except NoSpace:
@@ -208,7 +211,7 @@ class LogWriter:
             self._mind_length()
 
     async def _mind_space(self) -> None:
-        """Hold proposals back while the reserve is in use."""
+        """Try to restore the reserved disk space, and refuse proposals until that succeeds."""
         is_low = self._store.low_space and not await self._thread.run(self._store.restore_space)
         self._set_read_only(is_low)
 

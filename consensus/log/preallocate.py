@@ -1,4 +1,4 @@
-"""Files of zeroes, which the log is written into: made when there is time, so that no write has to wait for room."""
+"""Preallocates zero-filled segment files, so that log writes never wait for block allocation."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from consensus.log.disk import ZEROES, Disk, NoSpace
 
 
 def make_zeroed(disk: Disk, name: str, size_bytes: int, start: bytes = b"") -> None:
-    """A synced file of zeroes with this start; nothing of it is left when the disk is full."""
+    """Create and fsync a zero-filled file that begins with `start`. If the disk is full, remove it and raise."""
     disk.remove(name)
     file = disk.create(name)
     try:
@@ -21,7 +21,7 @@ def make_zeroed(disk: Disk, name: str, size_bytes: int, start: bytes = b"") -> N
 
 
 def zero_again(disk: Disk, name: str, size_bytes: int) -> None:
-    """Have nothing but zeroes in a file of this size; piece by piece, for others wait for this disk."""
+    """Overwrite a file with zeroes, syncing in small steps so that other writes to the disk are not delayed."""
     file = disk.open(name)
     try:
         for offset in range(0, size_bytes, len(ZEROES)):
@@ -32,7 +32,7 @@ def zero_again(disk: Disk, name: str, size_bytes: int) -> None:
 
 
 def begin_zeroed(disk: Disk, name: str, start: bytes) -> None:
-    """Write the start of a file of zeroes."""
+    """Write `start` at the beginning of a preallocated file, and fsync it."""
     file = disk.open(name)
     try:
         disk.pwrite(file, 0, start)
@@ -42,7 +42,6 @@ def begin_zeroed(disk: Disk, name: str, start: bytes) -> None:
 
 
 def size_of_file(disk: Disk, name: str) -> int:
-    """In bytes."""
     file = disk.open(name)
     try:
         return disk.size(file)

@@ -1,26 +1,24 @@
-"""What a log's segment files look like, and how one that was interrupted is told from one that is damaged.
+"""The format of log segment files, and how recovery distinguishes a torn write from corruption.
 
 A segment is a preallocated, zeroed file: a header page, then records, then zeroes. Each record is
 
     magic 4 | body length 4 | unit start 4 | previous crc 4 | kind 1 | version 1 | 0 2 | group 4 | index 8 | term 8 |
     nonce 12 | crc 4 | body: AES-256-GCM ciphertext and tag, padded to 8
 
-- The *crc* covers the record and where it stands (segment number, offset), so a misdirected write is found.
-  Each record also holds the crc of the one before it: that is the chain, and it runs on through the next header.
-- The *seal* binds store, segment, offset, group, index, term and kind. Every segment has a key of its own (master
-  key, store id, random salt), and a nonce is eight random bytes of this opening of the log and a counter: a record
-  that was written, lost and written anew never shares a nonce with the first (attack 42).
-- A *unit* is what one fsync covered, and a unit lies in one segment. A record says where its unit starts. This is
-  what tells torn from rotten. Imagine a torn page somewhere, and valid records behind it. If they belong to the unit
-  that the hole is in, they were simply written before the power went, in whatever order the disk liked: nobody was
-  ever told that they exist, and the tail is cut. If they start a later unit, then the unit with the hole had been
-  synced, somebody may have been told, and cutting it would lose an acknowledged entry: `DamagedError`.
-- After the fsync a *mark* is written behind the unit, not synced, to be overwritten by the next unit. Where the kernel
-  had time to write it, it shows that the last unit too was complete once. Units with entries have none: the note that
-  they are committed comes half a second later. The header of the next segment does the same for a segment's last unit:
-  it holds that unit's crc.
-- A last unit without a mark may have been acknowledged all the same. If one bit is all that a record of it lacks, no
-  power cut has done that: the bit is set right. More rot than that, in that half second, looks torn and is cut.
+- The *CRC* covers the record and its position (segment number, offset), which detects misdirected writes. Each record
+  also holds the previous record's CRC, and this chain continues through the next segment's header.
+- The *encryption* authenticates store, segment, offset, group, index, term and kind. Each segment has its own key,
+  derived from the master key, store id and a random salt. A nonce is eight random bytes, chosen when the log is opened,
+  plus a counter. So a record that is lost in a crash and written again never reuses a nonce.
+- A *unit* is the records covered by one fsync, and never spans segments. Each record holds its unit's start offset.
+  Suppose that valid records follow an invalid one. If they belong to the same unit, the disk reordered a write that a
+  power cut interrupted. It was never acknowledged, so the tail is truncated. If they belong to a later unit, the broken
+  unit had been synced and perhaps acknowledged, so recovery raises `DamagedError`.
+- After the fsync, an unsynced *mark* is written after the unit, to be overwritten by the next unit. If it reaches the
+  disk, it proves that the last unit was complete too. Units with entries get no mark, because their COMMIT record
+  follows half a second later. For a segment's last unit, the CRC in the next header serves the same purpose.
+- A last unit without a mark may still have been acknowledged. A single flipped bit in a record cannot come from a power
+  cut, so it is corrected. Worse corruption within that half second looks like a torn write and is truncated.
 
 Sources: OSDI'14 "All File Systems Are Not Created Equal"; FAST'18 "Protocol-Aware Recovery"; LogCabin's segments.
 """
@@ -48,7 +46,7 @@ SALT_BYTES = 16
 OPENING_BYTES = 8
 TAG_BYTES = 16
 BODY_BYTES_MAX = 64 * 1024 * 1024
-"""Far above any entry (1 MiB): a length beyond it is damage, and no memory is taken for it."""
+"""Size limit of a record body, far above any entry (1 MiB). A larger length is corruption and is never allocated."""
 
 _SEGMENT_MAGIC = b"fclogseg"
 _FORMAT = 1
@@ -63,20 +61,20 @@ _ALIGNMENT = 8
 
 
 class RecordKind(IntEnum):
-    """Stored in one byte: never renumber."""
+    """The type of a log record. The values are stored on disk in one byte, so never renumber them."""
 
     ENTRY = 1
     CONFIG_ENTRY = 2
     HARD_STATE = 3
     TRUNCATE = 4  # entries from `index` on are gone
-    COMPACT = 5  # entries up to `index` are not needed: a snapshot stands for them
-    RESET = 6  # the log starts anew behind `index`: a snapshot was installed
+    COMPACT = 5  # entries up to `index` are obsolete: a snapshot covers them
+    RESET = 6  # the log restarts after `index`: a snapshot was installed
     COMMIT = 7  # everything up to `index` is known to be committed
-    EPOCH = 8  # `index` is the epoch, `term` the highest number of one that was announced
+    EPOCH = 8  # `index` is the epoch, `term` the highest announced epoch number
     MARK = 9  # the unit before it was synced
     NOOP_ENTRY = 10
-    ENTRIES = 11  # several that follow each other, the first at `index`
-    CARRIED = 12  # an entry once more, so that its segment can go; its own kind is the body's first byte
+    ENTRIES = 11  # consecutive entries, the first at `index`
+    CARRIED = 12  # an entry copied forward to free its segment; the body's first byte is its original kind
 
 
 _KINDS = frozenset(kind.value for kind in RecordKind)
@@ -84,7 +82,7 @@ _KINDS = frozenset(kind.value for kind in RecordKind)
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One record as its writer means it."""
+    """One log record in plaintext, without its framing."""
 
     kind: RecordKind
     group: int
@@ -102,41 +100,41 @@ class SegmentHeader:
 
     @property
     def crc(self) -> int:
-        """Where this segment's chain begins."""
+        """The header's CRC, which starts this segment's CRC chain."""
         return zlib.crc32(_pack_header(self))
 
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """What a segment holds."""
+    """The result of reading a segment: its valid records, where they end, and the extent of any torn write."""
 
     records: tuple[Record, ...]
     unit_start: int  # where the last unit begins; == `end`: there is none
     end: int  # where the next unit goes
     chain: int  # crc of the last record
-    last_unit: bytes  # as it was written, and is to be on the disk
+    last_unit: bytes  # its raw bytes, after any bit repair, for rewriting
     torn_until: int  # bytes from `end` up to here are remains of an interrupted write; == `end`: none
 
 
 def encode_header(header: SegmentHeader) -> bytes:
-    """The header's page."""
+    """Encode a segment header with its CRC, padded to one page."""
     packed = _pack_header(header)
     return (packed + _CRC.pack(zlib.crc32(packed))).ljust(HEADER_BYTES, b"\0")
 
 
 def decode_header(page: bytes, number: int) -> SegmentHeader:
-    """The header of segment `number`; it was synced before the file got its name, so anything odd is damage.
+    """Decode the header of segment `number`. It was synced before the file was renamed, so it cannot be torn.
 
     Raises:
-        DamagedError: It is not what was written.
-        UpgradeNeeded: A newer program wrote it.
+        DamagedError: The header is corrupt or belongs to another segment.
+        UpgradeNeeded: A newer version wrote it.
     """
     packed = page[: _SEGMENT.size]
     crc = page[_SEGMENT.size : _SEGMENT.size + _CRC.size]
     if len(page) < HEADER_BYTES or _CRC.pack(zlib.crc32(packed)) != crc:
         raise DamagedError(f"the header of log segment {number} is damaged", code="damaged.log")
     magic, version, _, written_number, store_id, salt, previous_crc = _SEGMENT.unpack(packed)
-    if magic != _SEGMENT_MAGIC:  # under a crc that is right: it was written so
+    if magic != _SEGMENT_MAGIC:  # the CRC is valid, so this is another format, not corruption
         raise UpgradeNeeded("the Raft log has a format that this version does not support", hint="upgrade this node")
     if written_number != number:
         raise DamagedError(
@@ -152,12 +150,12 @@ def decode_header(page: bytes, number: int) -> SegmentHeader:
 
 
 class SegmentCipher:
-    """Seals and opens the records of one segment; holds its key and the nonces' counter.
+    """Encrypts and decrypts the records of one segment, and holds its key and nonce counter.
 
     Args:
         master_key: 32 bytes, the node's key for data at rest.
-        header: Of the segment.
-        opening: Random bytes drawn anew each time the log is opened.
+        header: The segment's header.
+        opening: The nonce prefix: random bytes chosen each time the log is opened.
     """
 
     def __init__(self, master_key: bytes, header: SegmentHeader, opening: bytes) -> None:
@@ -171,9 +169,9 @@ class SegmentCipher:
         self._cipher = AESGCM(key)
 
     def seal_unit(self, records: Sequence[Record], offset: int, chain: int) -> tuple[bytes, int]:
-        """The bytes of one unit that starts at `offset`, and the chain's new crc.
+        """Frame and encrypt the records of one write at `offset`. Return the bytes and the last record's CRC.
 
-        Somebody waits for the disk meanwhile: all of it is in here, for calls would take as long as what they do.
+        This is on the commit path, so the helpers are inlined: calls would cost as much as the work itself.
         """
         unit_start = offset
         header = self.header
@@ -202,11 +200,11 @@ class SegmentCipher:
         return b"".join(parts), chain
 
     def scan(self, raw: bytes) -> Scan:
-        """Read a whole segment. Whether it is all that was written, the next segment's header knows.
+        """Read and decrypt a whole segment. Only the next segment's header can confirm that its end is complete.
 
         Raises:
-            DamagedError: A record that was synced is not there any more, or does not open.
-            UpgradeNeeded: A newer program wrote a record.
+            DamagedError: A synced record is missing or corrupt, or cannot be decrypted.
+            UpgradeNeeded: A newer version wrote a record.
         """
         records: list[Record] = []
         offset, chain = HEADER_BYTES, self.header.crc
@@ -234,7 +232,7 @@ class SegmentCipher:
         return Scan(tuple(records), unit_start, offset, chain, raw[unit_start:offset], torn_until)
 
     def _mended(self, raw: bytes, offset: int) -> bytes:
-        """The segment with the record at this place whole, if it lacks one bit for that; else as it is."""
+        """Return the segment with the record at `offset` repaired if exactly one bit is flipped, or else unchanged."""
         head = raw[offset : offset + FRAME_BYTES]
         if len(head) < FRAME_BYTES or not any(head):
             return raw
@@ -256,7 +254,7 @@ class SegmentCipher:
         return raw
 
     def _opens(self, frame: _Frame) -> bool:
-        """Among millions of bits one may make a crc right by chance."""
+        """Return whether a repaired record decrypts. Among millions of bits, one may fix the CRC by chance."""
         try:
             self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag:
@@ -264,7 +262,7 @@ class SegmentCipher:
         return True
 
     def _refuse_rot(self, raw: bytes, hole: int) -> None:
-        """Raise if a valid record of a unit that began after the hole lies behind it."""
+        """Raise `DamagedError` if a record from a later write follows `hole`, which proves that it is no torn tail."""
         found = raw.find(_RECORD_MAGIC, hole)
         while found >= 0:
             frame = self._frame_at(raw, found) if found % _ALIGNMENT == 0 else None
@@ -273,7 +271,7 @@ class SegmentCipher:
             found = raw.find(_RECORD_MAGIC, found + 1)
 
     def _frame_at(self, raw: bytes | bytearray, offset: int) -> _Frame | None:
-        """The record that starts there, if it is whole and belongs there."""
+        """Return the record at `offset` if it is complete and its CRC is valid for that position, or else None."""
         if raw[offset : offset + 4] != _RECORD_MAGIC or offset + FRAME_BYTES > len(raw):
             return None
         packed = bytes(raw[offset : offset + _FRAME.size])
@@ -298,7 +296,7 @@ class SegmentCipher:
         try:
             body = self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag as error:
-            # Its crc is right, so no disk has done this: the log is whole, and must not be given up for damaged.
+            # The CRC is valid, so the key is wrong. The log is intact and must not be discarded as corrupt.
             raise DamagedError(
                 "cannot decrypt the Raft log with this node's key",
                 why=f"the record in segment {self.header.number} at byte {frame.offset} is intact",
@@ -324,7 +322,7 @@ class SegmentCipher:
 
 @dataclass(frozen=True, slots=True)
 class _Frame:
-    """A record whose crc is right."""
+    """A parsed record with a valid CRC, not yet decrypted."""
 
     offset: int
     end: int

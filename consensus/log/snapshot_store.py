@@ -1,15 +1,16 @@
-"""Snapshots of the groups' state machines as sealed files.
+"""Stores the snapshots of the Raft groups' state machines as encrypted files.
 
     snapshots/0000-000000000000270f-0000000000000003.snapshot    group, index, term
 
     magic 8 | format 2 | 0 2 | group 4 | index 8 | term 8 | payload length 8 | configuration length 4 | salt 16 | crc 4
-    configuration (sealed), then the payload in sealed pieces of 1 MiB
+    configuration (encrypted), then the payload in encrypted chunks of 1 MiB
 
-Each file has a key of its own (master key, random salt); a piece's nonce is its number, and header, number and "this
-is the last" are bound to it, so that pieces cannot be dropped, swapped or moved to another file.
+Each file has its own key, derived from the master key and a random salt. A chunk's nonce is its number. The number and
+the header, which includes the total length, are authenticated, so chunks cannot be dropped, swapped or moved to another
+file.
 
-A snapshot exists when its name does: temporary file, fsync, rename, fsync of the folder. One that does not open is
-told as damaged; it never leads to a log being cut.
+A snapshot is created atomically: temporary file, fsync, rename, fsync of the directory. One that fails to decrypt is
+reported as damaged, and never causes the log to be truncated.
 """
 
 from __future__ import annotations
@@ -31,10 +32,10 @@ SUFFIX = ".snapshot"
 TEMPORARY = ".new"
 PIECE_BYTES = 1024 * 1024
 PAYLOAD_BYTES_MAX = 1024 * 1024 * 1024
-"""A ledger beyond this is refused (limits page), so a longer snapshot is damage."""
+"""Size limit of a snapshot. The cluster state may not grow beyond this, so a larger length means corruption."""
 
 KEPT = 2
-"""Snapshots of a group that stay: should the newest turn out rotten, the one before may still serve with the log."""
+"""Snapshots kept per group. If the newest is corrupt, the previous one plus the log may still restore the state."""
 
 _MAGIC = b"fcsnap01"
 _FORMAT = 1
@@ -45,7 +46,7 @@ _TAG_BYTES = 16
 
 @dataclass(frozen=True, slots=True)
 class SnapshotName:
-    """Which snapshot; ordered by group and age."""
+    """Identifies a snapshot file by group, last index and term."""
 
     group: int
     index: int
@@ -56,12 +57,12 @@ class SnapshotName:
 
 
 class SnapshotStore:
-    """The snapshots in one folder.
+    """The encrypted snapshot files of all Raft groups, in one directory.
 
     Args:
-        disk: A folder of snapshots and of nothing else.
+        disk: A directory that contains only snapshots.
         key: 32 bytes, the node's key for data at rest.
-        random_bytes: Where salts come from.
+        random_bytes: The source of salts.
     """
 
     def __init__(self, disk: Disk, key: bytes, *, random_bytes: Callable[[int], bytes]) -> None:
@@ -71,15 +72,15 @@ class SnapshotStore:
         for name in disk.list():
             if name.endswith(TEMPORARY):
                 disk.remove(name)
-        disk.sync_folder()  # a snapshot whose save died after its rename is relied on from now on
+        disk.sync_folder()  # a save may have crashed between its rename and the directory sync
 
     def names(self, group: int) -> tuple[SnapshotName, ...]:
-        """The group's snapshots, newest first."""
+        """Return the names of the group's snapshots, newest first."""
         found = [name for text in self._disk.list() if (name := _parsed(text)) is not None and name.group == group]
         return tuple(sorted(found, key=lambda name: (name.index, name.term), reverse=True))
 
     def save(self, group: int, meta: SnapshotMeta, payload: bytes) -> None:
-        """Make a snapshot durable; one of the same index is replaced. Older ones beyond `KEPT` go.
+        """Write a snapshot durably, replacing one at the same index, and delete all but the group's newest `KEPT`.
 
         Raises:
             NoSpace: Nothing was changed.
@@ -105,12 +106,12 @@ class SnapshotStore:
         self._prune(group)
 
     def load(self, name: SnapshotName) -> tuple[SnapshotMeta, bytes]:
-        """What `save` was given.
+        """Read and decrypt a snapshot, and return its metadata and payload.
 
         Raises:
             MissingError: There is no such snapshot.
-            DamagedError: It is not what was written.
-            UpgradeNeeded: A newer program wrote it.
+            DamagedError: The file is corrupt.
+            UpgradeNeeded: A newer version wrote it.
         """
         file = self._disk.open(name.file())
         try:
@@ -119,11 +120,11 @@ class SnapshotStore:
             self._disk.close(file)
 
     def newest(self, group: int, *, covering: int) -> tuple[SnapshotMeta, bytes] | None:
-        """The newest snapshot that can be read, or None if the group never had one.
+        """Return the group's newest readable snapshot, or None if it never had one.
 
         Args:
-            group: Whose.
-            covering: The log begins behind this index: an older snapshot would leave a gap.
+            group: The Raft group's id.
+            covering: The log starts after this index, so an older snapshot would leave a gap.
 
         Raises:
             DamagedError: Only snapshots that are damaged or too old are left.
@@ -193,7 +194,7 @@ class SnapshotStore:
 
 
 def _parsed(text: str) -> SnapshotName | None:
-    """The name behind a file's name; None for anything else that lies there."""
+    """Parse a snapshot's file name. Return None for any other file."""
     parts = text.removesuffix(SUFFIX).split("-")
     if not text.endswith(SUFFIX) or len(parts) != 3:
         return None
@@ -208,7 +209,7 @@ def _nonce(number: int) -> bytes:
 
 
 def _bound(header: bytes, number: int) -> bytes:
-    """The header knows the payload's length, so it also says which piece is the last."""
+    """Return a chunk's AAD. The header includes the payload length, so a missing last chunk is detected too."""
     return header + number.to_bytes(8, "big")
 
 

@@ -1,7 +1,7 @@
-"""By whom a proposal gets to a leader that its own node does not reach. No I/O.
+"""Chooses the relay for a proposal when this node cannot reach the leader directly. It does no I/O.
 
-At most two nodes stand between: among five voters whoever is connected with a leader at all is no further from it. The
-session sees to it that a request which arrives by two ways is applied once.
+A proposal passes through at most two relays, which among five voters is enough for any node that has a path to the
+leader. Client sessions ensure that a request that arrives by two paths is applied once.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ REMEMBERED = 8
 
 
 class Detours:
-    """Chooses the next node, for this node's own requests and for those that it is brought.
+    """Chooses the next hop towards the leader, for this node's own proposals and for those that it relays.
 
     Args:
-        group: The ledger's.
-        sources: The other trusted members.
-        answers: Whether the link to this one is alive.
+        group: The cluster state's Raft group.
+        sources: Returns the other trusted members.
+        answers: Returns whether the connection to a node is alive.
     """
 
     def __init__(
@@ -31,28 +31,28 @@ class Detours:
         self._group = group
         self._sources = sources
         self._answers = answers
-        self._failed: list[NodeId] = []  # the last few that were of no use, the latest last
-        self._out_of_reach: set[NodeId] = set()  # of these, who did not even answer on the link
+        self._failed: list[NodeId] = []  # nodes that recently failed or refused a request, oldest first
+        self._out_of_reach: set[NodeId] = set()  # those among them whose connection was also silent
 
     def note(self, via: NodeId, answers: Sequence[Answer]) -> None:
-        """What came of a call to this node; no answers: it failed. A helper is kept for as long as it is of use."""
+        """Record the result of a call to `via`; empty `answers` means failure. A relay is used until it fails."""
         if not answers or isinstance(answers[0], NotTaken):
             self._failed = [*(each for each in self._failed[-REMEMBERED:] if each != via), via]
             if not answers and not self._answers(via):
                 self._out_of_reach = {via, *self._out_of_reach.intersection(self._failed)}
 
     def way_to(self, to: NodeId, *, but_for: NodeId | None = None) -> NodeId:
-        """Itself; or, where nothing passes between it and this node, somebody else who may reach it."""
+        """Return the next hop: `to` itself, or a responsive relay if `to` is not directly reachable."""
         if self._group.is_hearsay or (to in self._out_of_reach and not self._answers(to)):
             helpers = [each for each in self._sources() if each not in (to, but_for) and self._answers(each)]
             return min(helpers, key=lambda each: self._failed.index(each) if each in self._failed else -1, default=to)
         return to
 
     def onward(self, proposer: NodeId, caller: NodeId) -> NodeId | None:
-        """Where the requests go next that this caller has brought; None: they end here, taken or not.
+        """Return the next hop for requests relayed by `caller`, or None if this node must accept or refuse them.
 
-        The second helper goes by its own Raft alone, so that nothing runs in a circle: if that leader is none any more,
-        it knows of a later term.
+        The second relay forwards only to the leader known to its own Raft replica. That prevents loops, because a
+        deposed leader knows of a later term.
         """
         group, leader = self._group, self._group.leader
         if group.is_leader or leader is None or leader in (caller, proposer):

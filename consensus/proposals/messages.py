@@ -1,6 +1,6 @@
-"""What a proposer and the leader say to each other, and how a request becomes what is appended.
+"""The messages between a proposer and the leader, and the encoding of a request as a log entry.
 
-Three answers keep apart what the proposer has to keep apart: *applied*, *nothing happened*, *it may have happened*.
+There are three replies: `Applied`, `NotTaken` (certainly not appended) and `Lost` (outcome unknown).
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ from mesh.versioned import SMALL_BYTES
 NO_SESSION = b""
 ENTRIES = frozenset(get_args(Entry))
 
-# What each proposal begins with: all but its five fields, here four empty ones and none.
+# The constant prefix of an encoded `Proposal`: encode an empty one and strip its five fields.
 _PROPOSAL_HEAD = LEDGER.encode(Proposal(NodeId(""), b"", 0, 0, cast(Entry, None)))[: -len(b"\xa0\xc4\0\0\0\xc0")]
 _PROPOSAL_BYTES_MAX = LEDGER.limits.total_bytes_max
 
 REQUESTS_MAX = 128
 REQUESTS_BYTES_MAX = 64 * 1024
-"""Of what travels in one call; a larger one goes alone."""
+"""Size limit of the requests batched into one RPC. A larger request is sent alone."""
 
 
 @LEDGER.message("propose.request", version=2)
 @dataclass(frozen=True, slots=True)
 class ProposeRequest:
-    """Apply this in this session, once. The same (session, sequence) always carries the same entry."""
+    """Asks the leader to apply an entry exactly once. A given (session, sequence) always carries the same entry."""
 
     session_id: bytes
     sequence: int
-    entry: bytes  # as `written` gives it: encoded where it was made, and by nobody on its way
+    entry: bytes  # encoded once by the proposer with `written`, and never re-encoded
 
 
 @LEDGER.message("propose.requests")
 @dataclass(frozen=True, slots=True)
 class ProposeRequests:
-    """What a node wants applied at one moment, each of them for itself."""
+    """A batch of independent proposals from one node."""
 
     requests: tuple[ProposeRequest, ...]
 
@@ -49,7 +49,7 @@ class ProposeRequests:
 @LEDGER.message("propose.relayed", version=2)
 @dataclass(frozen=True, slots=True)
 class RelayedRequests:
-    """Bring these to the leader for the one that asks, or take them for the proposer from the one that brings them."""
+    """Proposals sent through a relay. The receiver appends them for `proposer`, or forwards them to the leader."""
 
     proposer: NodeId
     requests: tuple[ProposeRequest, ...]
@@ -65,7 +65,7 @@ class Applied:
 @LEDGER.message("propose.not-taken")
 @dataclass(frozen=True, slots=True)
 class NotTaken:
-    """Nothing happened. `leader` is who might take it; `for_good`: nobody will take it as it is."""
+    """The request was not appended. `leader` is the node to try instead; `for_good` means that no retry can succeed."""
 
     leader: NodeId | None
     reason: str
@@ -75,7 +75,7 @@ class NotTaken:
 @LEDGER.message("propose.lost")
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """It was appended, and leadership ended before it was applied: it may or may not have happened."""
+    """The request was appended, but leadership ended before it was applied. It may or may not commit."""
 
 
 Answer = Applied | NotTaken | Lost
@@ -90,19 +90,19 @@ class ProposeAnswer:
 @LEDGER.message("propose.answers")
 @dataclass(frozen=True, slots=True)
 class ProposeAnswers:
-    """To each request, in their order."""
+    """The replies to a batch of proposals, in request order."""
 
     answers: tuple[Answer, ...]
 
 
 def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tuple[bytes, Proposal]:
-    """What the leader appends for a request, and what each replica will read in it; the time is its own.
+    """Return the log payload for a request, stamped with the leader's time, and the decoded `Proposal`.
 
-    The entry goes in as it was written. Whoever appended one that no replica can read would stop them all.
+    The entry's bytes are embedded unchanged, but validated first: an undecodable entry would stop every replica.
 
     Raises:
-        ProtocolError: The entry is none that a replica could read.
-        UpgradeNeeded: It is of a newer program.
+        ProtocolError: The entry is undecodable or too large.
+        UpgradeNeeded: The entry is from a newer version.
     """
     entry: Any = LEDGER.decode(request.entry)
     if type(entry) not in ENTRIES:
@@ -118,12 +118,10 @@ def proposal_of(proposer: NodeId, request: ProposeRequest, time_ms: int) -> tupl
 
 
 def written(entry: Entry) -> bytes:
-    """The entry as it travels and is appended.
-
-    What is proposed must be readable again: an entry that no replica can decode would stop every one of them.
+    """Encode an entry for proposing, and check that it decodes, because an undecodable one would stop every replica.
 
     Raises:
-        UsageError: A number, text or list that is larger than what may be written, or text that is no Unicode.
+        UsageError: A number, string or list exceeds the encoding's limits, or a string is not valid Unicode.
     """
     try:
         payload = LEDGER.encode(entry)
@@ -136,10 +134,10 @@ def written(entry: Entry) -> bytes:
 
 
 def not_taken(refusal: Refusal) -> NotTaken:
-    """How a replica's "no" travels."""
+    """Convert a Raft replica's refusal into its wire message."""
     return NotTaken(refusal.leader, refusal.reason, isinstance(refusal, NotAllowed))
 
 
 def settled_answer(index: int, result: bytes | None) -> Answer:
-    """How a proposal's end travels."""
+    """Convert a proposal's result into its wire message: `Applied`, or `Lost` if the result is unknown."""
     return Lost() if result is None else Applied(index, decode_result(result))

@@ -1,4 +1,4 @@
-"""What becomes of a change, as whoever asked for it is told: where it was applied, or what is known instead."""
+"""Converts the outcome of a proposal into the caller's result: the applied index, or a user-facing error."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesh.names import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """Applied at this index; `detail` is what apply decided (a name, a replica's id)."""
+    """A change applied at `index`. `detail` is the state machine's result, such as a name or a replica id."""
 
     index: int
     detail: str
@@ -23,19 +23,19 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """Who decides, as far as this node knows."""
+    """This node's view of the quorum: the voters, which of them it reaches, and whether there is a leader."""
 
     voters: tuple[NodeId, ...]
     reached: tuple[NodeId, ...]  # those that answer this node directly, itself included
     has_leader: bool
-    by_hearsay: bool  # the leader is known through others alone: nothing passes between it and this node
+    by_hearsay: bool  # the leader is known only through other nodes, and is not directly reachable
 
     @property
     def needed(self) -> int:
         return len(self.voters) // 2 + 1
 
     def text(self, members: Mapping[NodeId, Member]) -> str:
-        """For people."""
+        """Describe which voters are reachable and how many are needed, for error messages."""
 
         def names(node_ids: Iterable[NodeId]) -> str:
             return ", ".join(sorted(members[each].name if each in members else each for each in node_ids))
@@ -50,11 +50,11 @@ class Quorum:
 
 
 def committed(outcome: Outcome, quorum: Callable[[], str]) -> Committed:
-    """Where the change was applied.
+    """Return a successful proposal's index and result, or raise the error that matches its outcome.
 
     Args:
-        outcome: Of the proposal.
-        quorum: Says how `Quorum.text` is now.
+        outcome: The proposal's outcome.
+        quorum: Returns the current `Quorum.text`, for error messages.
 
     Raises:
         FreecloudError: See `Ledger.propose`.
@@ -91,7 +91,7 @@ def unanswered_read(quorum: Quorum, members: Mapping[NodeId, Member], *, is_full
 
 
 def no_quorum(quorum: str, reason: str) -> NoQuorumError:
-    """The error that names who is missing."""
+    """Build the no-quorum error, which names the unreachable voters."""
     hint = (
         "nothing was changed; running apps are not affected; if a node has a new address, run "
         "`freecloud nodes reach NAME HOST:PORT`"

@@ -1,4 +1,4 @@
-"""This node's requests on their way to the leader, and those of others that arrive here: the shell of `Proposer`."""
+"""Runs `Proposer` on trio: sends this node's proposals to the leader, and serves those of other nodes."""
 
 from __future__ import annotations
 
@@ -55,23 +55,23 @@ RELAY = Method(
 Give = Callable[[Sequence[Answer]], None]
 
 NEVER_ARRIVED = (UnreachableError, RefusedError, MissingError, ExhaustedError)
-"""Errors of a call after which the request certainly was not taken.
+"""RPC errors that guarantee that the leader did not accept the request.
 
-Certainly: its number in the session is given to the next request, which a leader that has applied this one would answer
-with this one's result.
+This must be certain, because the request's sequence number may then be reused. If the request had been applied, the
+next one would get its cached result.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class ProposalStatistics:
-    """Of this node's own requests, since it started."""
+    """Counts of this node's own proposals and retries since it started."""
 
     proposals: int
     retries: int
 
 
 def parcels(attempts: Sequence[Attempt]) -> Iterator[list[Attempt]]:
-    """What travels in one call: not too much of it, and the more patient ones apart."""
+    """Split proposal attempts into batches, one per RPC, limited in count and size and with similar deadlines."""
     parcel: list[Attempt] = []
     size = 0
     for attempt in sorted(attempts, key=lambda attempt: attempt.deadline):
@@ -85,18 +85,18 @@ def parcels(attempts: Sequence[Attempt]) -> Iterator[list[Attempt]]:
 
 
 class Proposals:
-    """Carries out what the proposer wants, and takes requests when this node leads.
+    """Sends this node's proposals to the leader, and appends incoming proposals while this node leads.
 
     Args:
-        me: This node.
-        group: Whose.
-        peers: How other nodes are asked.
-        server: Where the method is registered.
+        me: This node's id.
+        group: The Raft group to propose to.
+        peers: The RPC client.
+        server: The RPC server on which the handlers are registered.
         rng: For the jitter of retries.
-        wall_ms: The wall clock that goes into what is appended here.
-        note_read: `LedgerState.note_read`.
-        sources: Whom an observer asks while it knows no leader, and who brings a request to one out of reach.
-        wake: Has the host look at the group.
+        wall_ms: Returns the wall time that is stamped on entries appended here.
+        note_read: `LedgerState.note_read`, which receives the proposals already decoded here.
+        sources: Returns the nodes to use as relays, and for a non-replica to try while it knows no leader.
+        wake: Makes the host process the group's output.
     """
 
     def __init__(
@@ -126,28 +126,28 @@ class Proposals:
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None
         self._tokens = itertools.count(1)
-        self._settled: dict[int, tuple[_Parcel, int]] = {}  # token → whose answer it is, and which of them
-        self._arrived: dict[int, bytes] = {}  # by token, until the end of the batch
-        self._read: dict[bytes, Proposal] = {}  # what is in them
-        self._waiting: dict[NodeId, None] = {}  # who has sent them, and waits until its own copy has them
+        self._settled: dict[int, tuple[_Parcel, int]] = {}  # token → its batch, and its position in it
+        self._arrived: dict[int, bytes] = {}  # payloads to append at the end of the batch, by token
+        self._read: dict[bytes, Proposal] = {}  # the decoded form of each payload
+        self._waiting: dict[NodeId, None] = {}  # their proposers, which wait to apply them locally
         self._finished: dict[int, Callable[[Outcome], None]] = {}
-        self._is_alone = False  # the last request found no other one waiting
+        self._is_alone = False  # no other request was pending when the last one was submitted
         server.register_prompt(PROPOSE, self._serve)
         server.register(RELAY, self._serve_relayed)
 
     async def run(self) -> None:
-        """Send and repeat until cancelled."""
+        """Send and retry proposals until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            self.note_change()  # whom to ask is known before anything changes, and in a quiet mesh nothing does
+            self.note_change()  # set the initial leader, because an idle mesh reports no change
             await self._driver.run()
 
     async def propose(self, entry: Entry, *, deadline: float) -> Outcome:
-        """Have this applied once; what is known of it at the deadline at the latest.
+        """Propose an entry with exactly-once semantics, and return its outcome no later than the deadline.
 
         Raises:
-            ExhaustedError: Too much is waiting on this node.
-            UsageError: It could not be read again once it is written.
+            ExhaustedError: Too many proposals are pending on this node.
+            UsageError: The entry cannot be encoded and decoded again.
         """
         token = next(self._tokens)
         waiting = Waiting[Outcome]()
@@ -155,7 +155,7 @@ class Proposals:
         self._finished[token] = waiting.give
         try:
             self._proposer.submit(trio.current_time(), token, entry, deadline)
-            if was_alone and self._is_alone:  # no other is to be expected in this turn, which it could travel with
+            if was_alone and self._is_alone:  # send now: no other request is likely to share the batch
                 with self._peers.batch:
                     self._driver.hurry()
             else:
@@ -165,7 +165,7 @@ class Proposals:
             del self._finished[token]
 
     def propose_soon(self, entry: Entry, *, deadline: float, give: Callable[[Outcome], None]) -> None:
-        """The same for whoever has no task: `give` is called, maybe before this returns."""
+        """Propose an entry without waiting. `give` is called with the outcome, possibly before this returns."""
         token = next(self._tokens)
 
         def finish(outcome: Outcome) -> None:
@@ -181,16 +181,16 @@ class Proposals:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
 
     def settle(self, ends: Sequence[Settled]) -> None:
-        """The group has decided about what was appended here."""
+        """Reply to the proposals appended on this node, now that they have been applied or lost."""
         for settled in ends:
             parcel, place = self._settled.pop(settled.token)
             parcel.answer(place, settled_answer(settled.index, settled.result))
 
     def note_change(self) -> None:
-        """The leader, or this node's part in the group, may be another."""
+        """Update the proposer after a possible change of leader or of this node's role in the group."""
         now = trio.current_time()
         self._proposer.set_leader(now, self._group.leader)
-        # A replica without a leader is as likely to hear of one as anybody; an observer has to ask.
+        # A replica learns of a new leader through Raft. An observer has to ask other nodes.
         self._proposer.set_candidates(now, () if self._group.mode is Mode.REPLICA else self._sources())
         self._driver.wake()
 
@@ -220,7 +220,7 @@ class Proposals:
         self._driver.hurry()
 
     async def _try(self, to: NodeId, attempts: Sequence[Attempt]) -> None:
-        """One call to have these taken elsewhere."""
+        """Send a batch of proposals to another node in one RPC, through a relay if necessary."""
         numbers = [attempt.number for attempt in attempts]
         requests = tuple(attempt.request for attempt in attempts)
         deadline = attempts[0].deadline
@@ -233,7 +233,7 @@ class Proposals:
             if len(answered.answers) != len(numbers):
                 raise ProtocolError(f"{len(answered.answers)} answers to {len(numbers)} requests")
         except FreecloudError as error:
-            # What this program cannot read may be the answer of a newer one, which has applied the request.
+            # An undecodable reply may come from a newer version that has applied the request.
             arrived = isinstance(error, UpgradeNeeded) or not isinstance(error, NEVER_ARRIVED)
             self._detours.note(via, ())
             for number in numbers:
@@ -244,7 +244,7 @@ class Proposals:
             self._answered(numbers, answered.answers)
 
     async def _serve_relayed(self, caller: Caller, relayed: RelayedRequests) -> ProposeAnswers:
-        """Take requests that were brought here; or bring them nearer to the leader, for who cannot reach it."""
+        """Handle relayed proposals: accept or refuse them here, or forward them towards the leader."""
         onward = self._detours.onward(relayed.proposer, caller.node_id)
         if onward is None or onward == self._me:
             waiting = Waiting[Sequence[Answer]]()
@@ -262,10 +262,10 @@ class Proposals:
         self._take(caller.node_id, asked.requests, lambda answers: give(ProposeAnswers(tuple(answers))))
 
     def _take(self, proposer: NodeId, requests: Sequence[ProposeRequest], give: Give) -> None:
-        """If this node leads: append these requests, and tell what becomes of each when all have ended.
+        """Append the requests if this node leads, or else refuse them. Call `give` once all have a result.
 
-        They are written together, and so they mostly end together. That is told always: a leader that cannot commit
-        does not lead for long.
+        They are written together, so they usually finish together. `give` is always called eventually, because a leader
+        that cannot commit soon steps down.
         """
         if not requests:
             raise ProtocolError("a call without a request")
@@ -291,7 +291,7 @@ class Proposals:
         self._peers.batch.last(self._append)
 
     def _append(self) -> None:
-        """All that one read of a link has brought, in however many calls."""
+        """Propose all requests from one network read to Raft as one batch, even if they came in several RPCs."""
         arrived, read, waiting = self._arrived, self._read, self._waiting
         self._arrived, self._read, self._waiting = {}, {}, {}
         refused = self._group.propose(self._now(), arrived) if arrived else {}
@@ -306,7 +306,7 @@ class Proposals:
 
 
 class _Parcel:
-    """The answers to requests that came together, and who gets them when the last is there."""
+    """Collects the replies to one batch of proposals, and invokes a callback when all are present."""
 
     def __init__(self, count: int, give: Give) -> None:
         self._answers: list[Answer | None] = [None] * count

@@ -1,14 +1,12 @@
-"""Brings entries to whoever leads, each of them exactly once.
+"""An I/O-free state machine that delivers proposals to the current leader with exactly-once semantics.
 
-Intuition: a letter whose answer is lost may have arrived. Sent again with the same number in the same session it is
-answered and not acted on twice, so the proposer repeats it, to every new leader, until it hears or its time is over.
-If then any copy may have arrived, the honest end is "unknown"; if certainly none did, it is "no quorum". A session
-whose last request ended unknown is never used again, since nobody knows which number comes next.
+A request whose reply is lost may have been applied. A retry with the same session and sequence number gets the cached
+result, so the proposer retries, across leader changes, until it has a reply or the deadline passes. The outcome is then
+"unknown" if any attempt may have arrived, and otherwise "no quorum". After an unknown outcome the session is discarded,
+because its next sequence number is uncertain.
 
-A session carries one request at a time; there are as many as requests in flight, up to a bound, and each is opened by
-an entry of its own (thesis §6.3).
-
-A machine: attempts go out, answers come in, time is an argument.
+A session carries one request at a time. Sessions are opened on demand, up to a limit, each by its own log entry (thesis
+§6.3).
 """
 
 from __future__ import annotations
@@ -25,15 +23,15 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
 SESSIONS_MAX = 64
-"""Requests of one node in flight; the ledger keeps 10,000 sessions for all nodes."""
+"""Client sessions per node, and therefore its proposals in flight. The cluster state keeps 10,000 for all nodes."""
 
 WAITING_MAX = 1024
 
 ATTEMPT_S = 2.0
-"""An attempt unanswered for so long is repeated: a commit takes milliseconds, an election about a second."""
+"""Timeout before a proposal attempt is retried. A commit takes milliseconds, and an election about a second."""
 
 MARGIN_S = 0.05
-"""Attempts end so much before their request: else a message that certainly was not sent would be told as unknown."""
+"""An attempt times out this long before its request, so that an unsent request is not reported as outcome unknown."""
 
 RETRY_S_MIN, RETRY_S_MAX = 0.02, 0.5
 
@@ -43,7 +41,7 @@ SESSION_SEQUENCE = "session.sequence"
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """Send this request; then `answered` or `failed` with the number."""
+    """Effect: send `request` to `to`, then call `Proposer.answered` or `Proposer.failed` with `number`."""
 
     number: int
     to: NodeId
@@ -53,7 +51,7 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """The entry was applied, once; the result may be a refusal."""
+    """Outcome: the entry was applied exactly once. The state machine's result may still be a refusal."""
 
     index: int
     result: Result
@@ -61,7 +59,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """The time is over and no copy of the request can have arrived."""
+    """Outcome: the deadline passed, and no leader can have accepted the request."""
 
     leader: NodeId | None
     reason: str
@@ -69,14 +67,14 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """It may have been applied, and nobody can tell any more."""
+    """Outcome: the entry may or may not have been applied."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """No leader will ever take it (too large)."""
+    """Outcome: no leader will accept the entry, for example because it is too large."""
 
     reason: str
 
@@ -97,41 +95,41 @@ class ProposerOutput:
 
 
 class Proposer:
-    """One node's requests.
+    """Tracks one node's pending proposals, assigns client sessions to them, and retries them.
 
     Args:
         rng: For the jitter of retries.
-        waiting_max: Requests that are not finished; more are refused.
+        waiting_max: The limit on unfinished requests; further ones are refused.
     """
 
     def __init__(self, rng: random.Random, *, waiting_max: int = WAITING_MAX) -> None:
         self._rng = rng
         self._waiting_max = waiting_max
         self._waiting = RequestQueue()
-        self._jobs: list[Request] = []  # that may be sent, or are
+        self._jobs: list[Request] = []  # requests that are ready to send or in flight
         self._free: list[OwnSession] = []
         self._sessions = 0
         self._opening = 0
         self._numbers = 0
-        self._leader: NodeId | None = None  # who is asked first
-        self._told: NodeId | None = None  # whom this node takes for the leader, whatever that one says
+        self._leader: NodeId | None = None  # the node to try first; follows redirects
+        self._told: NodeId | None = None  # the leader given to `set_leader`, regardless of redirects
         self._candidates: tuple[NodeId, ...] = ()
         self._turn = 0
         self._attempts: list[Attempt] = []
         self._finished: list[Finished] = []
         self.proposals = 0
-        """Requests that were taken."""
+        """Number of proposals submitted and accepted for sending."""
         self.retries = 0
-        """Attempts that were not the first of their request."""
+        """Number of attempts after the first, over all proposals."""
 
     # --- inputs -----------------------------------------------------------------------------------------------
 
     def submit(self, now: float, token: int, entry: Entry, deadline: float) -> None:
-        """Have this entry applied; `Finished` with the token tells how it ended, at the deadline at the latest.
+        """Submit an entry. A `Finished` output with `token` reports its outcome, no later than the deadline.
 
         Raises:
-            ExhaustedError: Too many wait already; nothing happened.
-            UsageError: See `written`.
+            ExhaustedError: Too many proposals are pending; the entry was not submitted.
+            UsageError: The entry cannot be encoded and decoded again.
         """
         if len(self._waiting) + len(self._jobs) >= self._waiting_max:
             why = f"the limit is {self._waiting_max} per node"
@@ -146,7 +144,7 @@ class Proposer:
         self._pump(now)
 
     def set_leader(self, now: float, leader: NodeId | None) -> None:
-        """Whom this node takes for the leader. A new one is asked at once; the old one's answers may never come."""
+        """Set the known leader. Pending requests go to a new one immediately, because the old one may never reply."""
         self._told = leader
         if leader == self._leader:
             return
@@ -162,12 +160,12 @@ class Proposer:
         self._pump(now)
 
     def set_candidates(self, now: float, candidates: Sequence[NodeId]) -> None:
-        """Whom to ask while no leader is known; each knows more than we do, or passes us on."""
+        """Set the nodes to try in turn while no leader is known. They may accept a request or redirect it."""
         self._candidates = tuple(candidates)
         self._pump(now)
 
     def answered(self, now: float, number: int, answer: Answer) -> None:
-        """A node answered an attempt."""
+        """Handle the reply to attempt `number`: finish, redirect or retry its request."""
         job = self._job_of(number)
         if job is None:
             return
@@ -185,7 +183,7 @@ class Proposer:
         self._pump(now)
 
     def failed(self, now: float, number: int, *, arrived: bool, reason: str) -> None:
-        """No answer came. `arrived`: the request may have got there."""
+        """Schedule a retry after an attempt got no reply. `arrived` means that the request may have been delivered."""
         job = self._job_of(number)
         if job is None:
             return
@@ -223,20 +221,20 @@ class Proposer:
 
     @property
     def in_flight(self) -> int:
-        """Requests that are not finished."""
+        """The number of submitted proposals that have not finished."""
         return len(self._waiting) + sum(job.token is not None for job in self._jobs)
 
     # --- sending ----------------------------------------------------------------------------------------------
 
     def _pump(self, now: float) -> None:
-        """Give sessions to those that wait for one, open more if that is not enough, send what is due."""
+        """Assign free sessions to waiting requests, open more if needed, and send the requests that are due."""
         while self._waiting and self._free:
             job = self._waiting.take()
             job.session = self._free.pop()
             job.session.sequence += 1
             self._jobs.append(job)
         while self._opening < len(self._waiting) and self._sessions + self._opening < SESSIONS_MAX:
-            # Its deadline is the last of those it is opened for: with none of them left nobody would use it.
+            # Use the latest deadline of the waiting requests; after it, none of them needs the session.
             deadline = max(job.deadline for job in self._waiting)
             self._jobs.append(Request(None, written(OpenSession()), False, deadline, next_at=now))
             self._opening += 1
@@ -247,13 +245,13 @@ class Proposer:
     def _send(self, now: float, job: Request) -> None:
         until = min(job.deadline - MARGIN_S, now + ATTEMPT_S)
         if until <= now:
-            job.next_at = ASLEEP  # too late for another
+            job.next_at = ASLEEP  # too late for another attempt
             return
         to = self._leader
         if to is None and self._candidates:
             to = self._candidates[self._turn % len(self._candidates)]
             self._turn += 1
-        # A leader says that it leads when it has committed its first entry, and nobody hears of that moment twice.
+        # A new leader refuses requests until its first entry commits, and is not announced again then. So retry it.
         to = to or self._told
         if to is None:
             job.next_at = now + RETRY_S_MAX
@@ -278,13 +276,13 @@ class Proposer:
         job.next_at = now + pause_s * (0.5 + self._rng.random())
 
     def _pass_on(self, now: float, job: Request, leader: NodeId | None, reason: str) -> None:
-        """Whom we asked does not lead, or does and cannot now."""
+        """Handle a retryable refusal: follow the redirect to another leader, or back off."""
         asked = job.asked
         self._give_up_attempt(job, arrived=False)
         job.reason = reason
         if leader is not None and leader != asked:
             self._leader = leader
-            if job.tries < 3:  # two that name each other must not make us run in a circle
+            if job.tries < 3:  # stop immediate retries if two nodes redirect to each other
                 job.tries += 1
                 job.next_at = now
                 return
@@ -292,7 +290,7 @@ class Proposer:
             self._leader = None
         self._retry_later(now, job)
 
-    # --- ends -------------------------------------------------------------------------------------------------
+    # --- completion ---------------------------------------------------------------------------------------------
 
     def _take_result(self, now: float, job: Request, index: int, result: Result) -> None:
         if job.token is None:
@@ -316,7 +314,7 @@ class Proposer:
             self._sessions += 1
             self._free.append(OwnSession(bytes.fromhex(result.detail)))
             return
-        # Only a trusted member may propose; it may become one.
+        # Only a trusted member may open a session. Retry, because this node may become one.
         self._give_up_attempt(job, arrived=False)
         job.reason = result.what
         for waiting in self._waiting:
@@ -330,7 +328,7 @@ class Proposer:
             self._end(job, Expired(self._leader, self._reason_of(job)))
 
     def _reason_of(self, job: Request) -> str:
-        """Why it could not be sent; for one that waits for a session, why none was opened."""
+        """Return why a request could not be sent or, if it still waits for a session, why none could be opened."""
         opening = next((other for other in self._jobs if other.token is None), None)
         return opening.reason if job.is_queued and opening is not None else job.reason
 
@@ -347,7 +345,7 @@ class Proposer:
                 self._free.append(job.session)
                 job.session = None
             elif isinstance(outcome, Expired | Rejected):
-                job.session.sequence -= 1  # this number was never heard of
+                job.session.sequence -= 1  # no leader accepted this sequence number, so reuse it
                 self._free.append(job.session)
                 job.session = None
             else:
@@ -355,7 +353,7 @@ class Proposer:
         self._finished.append(Finished(job.token, outcome))
 
     def _drop_session(self, job: Request) -> None:
-        """Nobody knows which number comes next in it, or the ledger does not know it."""
+        """Discard a request's session, because its next sequence number is uncertain or the session has expired."""
         job.session = None
         self._sessions -= 1
 

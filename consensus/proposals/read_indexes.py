@@ -1,4 +1,4 @@
-"""Linearizable reads from any node: up to where a copy must be applied to be as new as any finished write."""
+"""Linearizable reads on any node: obtains the read index that the local state must reach before it is read."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, Lane, Method, Shape
 
 GIVEN_UP = -1
-"""In place of an index: who was to ask for others has left, and one of them asks at once."""
+"""Sentinel for a shared read-index request whose owner was cancelled. One of the other waiters then repeats it."""
 
 ASK_S = 2.0
-"""How long one node is waited for before the next one is asked: a leader proves that it leads in milliseconds."""
+"""Timeout of a read-index RPC before the next node is tried. Confirming leadership normally takes milliseconds."""
 
 
 PROMISING = 8
-"""The feature level from which on all voters keep promises to their leader (`raft.election`), so that leases count."""
+"""The first feature level at which read leases are safe, because all voters withhold their votes during a lease."""
 
 RENEWED_S = 0.06
-"""With so much left of a lease the next one is asked for, and nobody waits: it is there within some milliseconds."""
+"""A read lease is renewed in the background when this much of it is left. Renewal takes a few milliseconds."""
 
 RENEW_EVERY_S = 0.02
 
@@ -40,7 +40,7 @@ RENEW_EVERY_S = 0.02
 @LEDGER.message("read.request")
 @dataclass(frozen=True, slots=True)
 class ReadIndexRequest:
-    """Up to which index must a copy have applied, to be as new as any write that is finished by now?"""
+    """Requests a read index: a log index that covers every write completed before this request."""
 
 
 @LEDGER.message("read.answer")
@@ -55,14 +55,14 @@ READ_INDEX = Method(
 
 
 class ReadIndexes:
-    """Asks the leader, by Raft's own means where this node is a replica, else through one that is.
+    """Obtains read indexes from the leader, through the local Raft replica or by RPC to a node that has one.
 
     Args:
-        group: Whose.
-        peers: How others are asked.
-        server: Where the method is registered.
-        sources: Whom an observer asks while it knows no leader.
-        wake: Has the host look at the group.
+        group: The Raft group to read from.
+        peers: The RPC client.
+        server: The RPC server on which the handler is registered.
+        sources: Returns the nodes to try when the leader is unknown or unreachable.
+        wake: Makes the host process the group's output.
     """
 
     def __init__(
@@ -80,17 +80,17 @@ class ReadIndexes:
         self._wake = wake
         self._tokens = itertools.count(1)
         self._reads: dict[int, Waiting[int | None]] = {}
-        self._under_way: Waiting[int | None] | None = None  # the question that Raft has
+        self._under_way: Waiting[int | None] | None = None  # the ReadIndex request in progress
         self._next: Waiting[int | None] | None = None
-        self._out_of_reach: NodeId | None = None  # the leader that did not answer, the last time
+        self._out_of_reach: NodeId | None = None  # the leader that most recently failed to reply
         self._newest_until = -inf
         self._renew_at = -inf
         self.on_lease: Callable[[float], None] = lambda until: None
-        """Is told until when reads here need not ask (`Raft.newest_until`), before others can hear why that changed."""
+        """Called with the read lease's new expiry, before any message can reveal the cause of the change to peers."""
         server.register(READ_INDEX, self._serve)
 
     async def ask(self, deadline: float) -> int | None:
-        """The index; None if nobody can say now."""
+        """Return a read index, or None if no node can provide one now."""
         if self._group.mode is Mode.REPLICA and not self._group.is_hearsay:
             return await self._ask_raft()
         for target in self._whom_to_ask():
@@ -100,15 +100,15 @@ class ReadIndexes:
             except FreecloudError:
                 if target == self._group.leader:
                     self._out_of_reach = target
-                continue  # it does not know either; the next one may
+                continue  # try the next node
             return answer.index
         return None
 
     def _whom_to_ask(self) -> Sequence[NodeId]:
-        """The leader; where nothing passes between it and this node, those whose Raft may know."""
+        """Return the nodes to ask for a read index, in order: the leader first, unless it is unreachable."""
         leader = self._group.leader
         others = [each for each in self._sources() if each != leader]
-        if self._group.mode is Mode.OBSERVER:  # its links may all be with others that have no Raft to ask
+        if self._group.mode is Mode.OBSERVER:  # its connected peers may all be observers too
             others += [each for each in self._group.configuration.all_voters() if each not in (leader, *others)]
         others.sort(key=lambda each: self._peers.silent_s(each) >= ANSWERING_S)
         if leader is None or self._group.is_hearsay:
@@ -118,33 +118,39 @@ class ReadIndexes:
         return [leader, *others]
 
     def tell_lease(self) -> None:
-        """Something is about to leave this node: perhaps that another one may lead, or what is not applied here yet."""
+        """Publish a changed read lease. Call this before sending messages, which may end the lease's validity.
+
+        A message may transfer leadership, or reveal a commit that is not yet applied locally.
+        """
         if (until := self._group.newest_until) != self._newest_until:
             self._newest_until = until
             self.on_lease(until)
 
     def is_newest(self, state: LedgerState) -> bool:
-        """Whether the ledger's copy has all that was acknowledged anywhere, and nobody need be asked."""
+        """Return whether a read lease allows a linearizable read of the local cluster state without a round trip."""
         return state.mesh is not None and state.mesh.feature_level >= PROMISING and state.is_whole and self.is_leased()
 
     def is_leased(self) -> bool:
-        """A lease is renewed for as long as somebody wants to know (docs/design/consensus.md)."""
+        """Return whether this node holds a valid read lease, and start renewing it if it is about to expire."""
         now = trio.current_time()
         left_s = self._newest_until - now
         if 0 < left_s < RENEWED_S and now >= self._renew_at:
             self._renew_at = now + RENEW_EVERY_S
-            self._group.read(now, next(self._tokens))  # its answer is for nobody
+            self._group.read(now, next(self._tokens))  # only renews the lease; the result is ignored
             self._wake()
         return left_s > 0
 
     def take_output(self, output: GroupOutput) -> None:
-        """Raft has answered some reads."""
+        """Deliver the read results in the group's output to the waiting callers."""
         for read in output.reads:
             if read.token in self._reads:
                 self._reads[read.token].give(read.index if isinstance(read, ReadReady) else None)
 
     async def _ask_raft(self) -> int | None:
-        """While a question is under way, all who come share the next one: the answer to this one may be too old."""
+        """Get a read index from the local Raft replica, batching concurrent callers.
+
+        Callers that arrive during a request share the next one, because the current result may be too old for them.
+        """
         while self._next is not None:
             if (shared := await self._next.wait()) != GIVEN_UP:
                 return shared
@@ -180,5 +186,5 @@ class ReadIndexes:
         if index is None:
             raise NoQuorumError("this node cannot reach a confirmed leader")
         self._group.tell_soon(None)
-        self._wake()  # that may have brought its deadline forward
+        self._wake()  # `tell_soon` may have moved the group's deadline forward
         return ReadIndexAnswer(index)

@@ -1,4 +1,4 @@
-"""What a proposer remembers of each request, and the queue of those that wait for a session."""
+"""The proposer's per-request state, and the queue of requests that wait for a client session."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class OwnSession:
 
 @dataclass(slots=True, eq=False)
 class Request:
-    """One request on its way; `token` None: it opens a session."""
+    """The state of one pending proposal. `token` is None for an internal request that opens a session."""
 
     token: int | None
     entry: bytes
@@ -41,15 +41,15 @@ class Request:
 
 
 class RequestQueue:
-    """Requests in the order in which they get a session.
+    """Proposals that wait for a client session, in FIFO order.
 
-    The first deadline is known without a look at each: it is asked for after every input, and a node that gets slower
-    as its queue grows does not catch up with a flood.
+    A heap provides the earliest deadline, which is needed after every input. A linear scan would slow the node down as
+    the queue grows, so it could not recover from a burst.
     """
 
     def __init__(self) -> None:
         self._requests: deque[Request] = deque()
-        self._by_deadline: list[Request] = []  # a heap; one that has left stays in it until it is the first
+        self._by_deadline: list[Request] = []  # a heap with lazy deletion
 
     def __len__(self) -> int:
         return len(self._requests)

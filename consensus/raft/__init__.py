@@ -1,11 +1,11 @@
-"""The Raft core: one replica of one group, as a machine without I/O.
+"""The Raft algorithm: one replica of one group, as an I/O-free state machine.
 
-`raft.Raft` is the entry: inputs change its state, `take_output()` says what to persist, send, apply and tell.
-`messages` is all that travels, `outputs` all that comes out, `config.RaftConfig` the constants with their reasons.
-A driver's duties, in order, stand in the docstring of `outputs.Output`.
+The entry point is `consensus.raft.raft.Raft`. Inputs change its state, and `take_output()` returns what to persist,
+send, apply and report. `consensus.raft.outputs.Output` lists the driver's obligations in order, and
+`consensus.raft.config.RaftConfig` explains the settings.
 
-It never reads a clock, a disk or a random source of its own, knows no addresses and no ledger, holds no lease, and
-never forgets a vote within its term.
+The package reads no clock, disk or random source of its own. It knows nothing about addresses or the contents of the
+cluster state, and never forgets a vote within its term.
 
 Source: Ongaro's thesis "Consensus: Bridging Theory and Practice" (2014), cited by section where each rule is used.
 """

@@ -7,31 +7,31 @@ from mesh.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """Validated once; times in seconds.
+    """The timeouts (in seconds) and limits of a Raft replica, validated on construction.
 
     Args:
-        heartbeat_s: How often an idle leader speaks. Several must fit into `election_min_s`, so that one lost
-            heartbeat is no election.
-        election_min_s: A follower that heard its leader within this time helps nobody to replace it.
-        election_max_s: Each wait for a leader is drawn from [min, max]; the spread is what breaks ties. A leader
-            that has not heard from a quorum for this long steps down (CheckQuorum).
-        lease_s: So long after a round of reads began that a quorum has heard, the leader answers reads without another.
-        promise_s: So long whoever has answered such a round helps nobody else to lead. By half longer than the lease:
-            clocks differ by less.
-        commit_wait_s: How far the log is committed is told with the next entries, or alone after this time.
-        catch_up_s: While entries are committed more often than that, followers that no majority needs and at which
-            nobody waits get theirs no later than this.
-        steady_wait_s, steady_catch_up_s: The same two at most, while entries come more slowly, but steadily.
-        batch_entries_max, batch_bytes_max: Of one Append (etcd: by bytes alone; hashicorp: 64 entries).
-        inflight_messages_max, inflight_bytes_max: Sent to one follower and not acknowledged.
+        heartbeat_s: The heartbeat interval. Several must fit into `election_min_s`, so that one lost heartbeat causes
+            no election.
+        election_min_s: A follower that heard from its leader within this time ignores vote requests.
+        election_max_s: Each election timeout is drawn from [min, max], to avoid split votes. A leader that has not
+            heard from a quorum for this long steps down (CheckQuorum).
+        lease_s: The leader serves reads locally for this long after starting a read round that a quorum acked.
+        promise_s: A follower does not vote or campaign for this long after acking a read round. It is 50% longer than
+            the lease, to allow for clock drift.
+        commit_wait_s: A new commit index is sent with the next entries, or on its own after this delay.
+        catch_up_s: While commits come faster than `commit_wait_s`, the longest delay of entries for followers that the
+            quorum does not need and that have no waiting client.
+        steady_wait_s, steady_catch_up_s: Upper bounds on those two delays during a slower but steady stream of commits.
+        batch_entries_max, batch_bytes_max: Limits of one Append (etcd: by bytes alone; hashicorp: 64 entries).
+        inflight_messages_max, inflight_bytes_max: Limits on unacknowledged Appends per follower.
         uncommitted_bytes_max: Proposals beyond this are refused until some commit; a single one always passes.
-        entry_bytes_max: One payload.
-        reads_max: Linearizable reads waiting at one replica.
-        log_keep_entries, log_keep_bytes: Kept in memory and on disk before the newest snapshot, so that a follower
-            that was away for a while needs no snapshot (hashicorp 10,240; etcd 10,000 entries).
-        snapshots_at_once: Sent by one leader; more would only share its link.
-        snapshot_resend_s: An unanswered chunk is asked for again after this time.
-        snapshot_stall_s: Without a byte of progress for this long the follower is probed anew.
+        entry_bytes_max: Size limit of one entry's payload.
+        reads_max: Limit on pending linearizable reads at one replica.
+        log_keep_entries, log_keep_bytes: Log retained in memory and on disk before the newest snapshot, so that a
+        briefly absent follower needs no snapshot (hashicorp 10,240; etcd 10,000 entries).
+        snapshots_at_once: Concurrent snapshot transfers per leader; more would only share its bandwidth.
+        snapshot_resend_s: An unacknowledged snapshot chunk is resent after this time.
+        snapshot_stall_s: A transfer without progress for this long is abandoned, and the follower is probed again.
     """
 
     heartbeat_s: float = 0.15
@@ -74,5 +74,5 @@ class RaftConfig:
 
     @property
     def disk_stall_s(self) -> float:
-        """Two average election timeouts: a leader whose disk was silent that long gives up."""
+        """How long a disk write may take before the leader steps down: two average election timeouts."""
         return self.election_min_s + self.election_max_s

@@ -1,7 +1,7 @@
-"""What the parts of one replica share: its term and role, its log, its way out.
+"""The state shared by the components of one Raft replica: term, role, log and pending output.
 
-The parts (`election`, `replication`, `reads`, `snapshots`, `transfer`) each hold the state of their own subject and
-this; they do not know each other. `raft.Raft` calls them and moves between roles.
+The components (election, replication, reads, snapshots, leadership transfer) each hold their own state and a reference
+to `Core`, and do not know each other. `consensus.raft.raft.Raft` calls them and changes roles.
 """
 
 from __future__ import annotations
@@ -27,12 +27,15 @@ from consensus.raft.outputs import (
 from mesh.names import NodeId
 
 SEND_MAX = 65_536
-"""Messages waiting to be taken; a driver that never drains is a bug, and this is where it shows."""
+"""Limit on queued outgoing messages. It is asserted, to catch a driver that never takes the output."""
 
 
 ASKED_AFTER = 1 / 2
-"""Of the time within which CheckQuorum wants to have heard a follower. Answers are most of what an idle leader has to
-do: as configured it gets one for four heartbeats, and asks twice more for one that was lost."""
+"""The fraction of the CheckQuorum timeout after which an idle leader asks a silent follower for a heartbeat reply.
+
+Replies are most of an idle leader's work. With the defaults it gets one per four heartbeats, and has time to ask twice
+more if one is lost.
+"""
 
 
 class Core:
@@ -57,25 +60,25 @@ class Core:
         self.epoch = epoch
         self.rng = rng
         self.now = now
-        self.pace = 1.0  # how much slower than configured: measured round trips may ask for it
-        self._slower_s, self._slower_until = 0.0, 0.0  # the timeout of before, and until when it counts
+        self.pace = 1.0  # election timeout multiplier, raised for slow round trips
+        self._slower_s, self._slower_until = 0.0, 0.0  # the previous, longer timeout, and until when it applies
         self.term = hard_state.term
-        self.verified = 0  # how far this log was found to be that of this term's leader, in this life
+        self.verified = 0  # the highest index matched against this term's leader since this boot
         self.vote = hard_state.vote
         self.role = RaftRole.FOLLOWER
         self.leader: NodeId | None = None
         self.log = log
         self.members = Membership(log)
         self.is_held = False  # the state machine can apply nothing for now
-        self.is_news = True  # whether the message taken last did more than show that its sender lives
+        self.is_news = True  # whether the last message received was more than a keep-alive
         self.to_send: list[Outgoing] = []
         self.after_persist: list[Outgoing] = []
-        self.read_at: dict[NodeId, int] = {}  # followers that were just told to apply so much before they read
+        self.read_at: dict[NodeId, int] = {}  # read indexes just sent to followers
         self.answers: list[ReadReady | ReadRefused] = []
         self.needs: list[NeedSnapshot] = []
         self.chunks: list[ReceivedChunk] = []
         self.events: list[Event] = []
-        self.reached: Counter[str] = Counter()  # how often a limit has held something back, by its setting
+        self.reached: Counter[str] = Counter()  # how often each limit was hit, by setting name
 
     @property
     def is_leader(self) -> bool:
@@ -95,48 +98,48 @@ class Core:
 
     @property
     def silence_s_max(self) -> float:
-        """How long a follower may have been silent and still counts as alive.
+        """How long a follower may be silent and still count as alive.
 
-        When the pace has risen, that is the longer time of before until everybody was asked anew: nobody had to answer
-        within the new one.
+        After the election timeout shrinks, the previous value applies for one more timeout, because followers have not
+        yet been asked to reply within the shorter one.
         """
         return max(self.election_max_s, self._slower_s if self.now < self._slower_until else 0.0)
 
     def set_pace(self, pace: float) -> None:
-        """So many times the configured election timeouts from now on."""
+        """Scale the configured election timeouts by `pace`."""
         before_s, self.pace = self.silence_s_max, pace
         if before_s > self.election_max_s:
             self._slower_s, self._slower_until = before_s, self.now + self.election_max_s
 
     @property
     def heartbeat_s(self) -> float:
-        """The same at every pace: whoever listens waits by its own links, which may all be fast."""
+        """The heartbeat interval. It is never scaled, because a follower with fast links keeps its short timeout."""
         return self.config.heartbeat_s
 
     @property
     def asked_after_s(self) -> float:
-        """How long a leader takes a follower's life for granted, without an answer."""
+        """How long the leader lets an idle follower stay silent before asking for a heartbeat reply."""
         return ASKED_AFTER * self.election_max_s
 
-    # --- the way out ------------------------------------------------------------------------------------------
+    # --- output -------------------------------------------------------------------------------------------------
 
     def send(self, to: NodeId, body: Body) -> None:
-        """Say something that rests on nothing this replica has yet to write."""
+        """Queue a message that does not depend on any pending disk write."""
         assert len(self.to_send) < SEND_MAX, "the driver does not take the output"
         self.to_send.append(Outgoing(to, self.envelope(body)))
 
     def send_again(self, to: NodeId, envelope: Envelope) -> None:
-        """`send` what was said to somebody else: it need not be encoded twice."""
+        """Queue an existing envelope for another recipient, so that it is encoded only once."""
         assert len(self.to_send) < SEND_MAX, "the driver does not take the output"
         self.to_send.append(Outgoing(to, envelope))
 
     def send_after_persist(self, to: NodeId, body: Body) -> None:
-        """Say something that is true once the present term, vote and log are durable."""
+        """Queue a message to be sent once the current term, vote and log are durable."""
         assert len(self.after_persist) < SEND_MAX, "the driver does not take the output"
         self.after_persist.append(Outgoing(to, self.envelope(body)))
 
     def acknowledge(self, leader: NodeId, match: int) -> None:
-        """Say `Appended`, once it is true."""
+        """Queue an `Appended` acknowledgement, to be sent once the log is durable."""
         self.send_after_persist(leader, Appended(-match if self.is_held else match))
 
     def envelope(self, body: Body) -> Envelope:
@@ -148,10 +151,10 @@ class Core:
     # --- the term and the log ---------------------------------------------------------------------------------
 
     def enter_term(self, term: int, vote: NodeId | None) -> None:
-        """Move to a later term: the only place where a vote is forgotten.
+        """Move to a later term. This is the only place where a vote is cleared.
 
-        What was to be said in the old term after a write goes unsaid: nobody there is listening any more, and an
-        acknowledgement must not outlive the log that it speaks of.
+        Messages of the old term that still wait for a disk write are dropped. They are obsolete, and an acknowledgement
+        must not outlive the entries that it refers to.
         """
         assert term > self.term, "terms only grow"
         self.term = term
@@ -160,20 +163,20 @@ class Core:
         self.after_persist.clear()
 
     def append_own(self, kind: EntryKind, payloads: Sequence[bytes]) -> tuple[LogEntry, ...]:
-        """Append as the leader of this term."""
+        """Append new entries in the current term as the leader, and return them."""
         first = self.log.last_index + 1
         entries = tuple([LogEntry(index, self.term, kind, payload) for index, payload in enumerate(payloads, first)])
         self.append(entries)
         return entries
 
     def append(self, entries: Sequence[LogEntry]) -> None:
-        """Append to the log; a CONFIG entry acts from here on."""
+        """Append entries to the log. A CONFIG entry takes effect immediately."""
         self.log.append(entries)
         if self.members.note_appended(entries):
             self._tell_configuration()
 
     def truncate_from(self, index: int) -> None:
-        """Truncate the log; configurations above the cut never were."""
+        """Delete the entries from `index` on, and revert any configuration changes among them."""
         self.log.truncate_from(index)
         if self.members.note_truncated(index):
             self._tell_configuration()

@@ -1,14 +1,16 @@
-"""How a leader is found: timers, pre-vote, vote, and who refuses to help.
+"""Leader election: timers, pre-vote, voting and leader stickiness.
 
-A follower that hears nothing for its timeout asks, without changing anything, whether it could win (pre-vote, §9.6),
-and only then raises its term. Who has heard the leader lately refuses (CheckQuorum, §6.2), so that a replica with bad
-links unseats nobody, unless the leader itself asked for the election, or its link to the asked one was closed by the
-kernel of the leader's machine, which is better evidence than any timer.
-Who has answered the leader's round of reads has promised more: for a while he helps nobody but whom the leader names,
-whatever he sees (`reads`). A replica that was just started keeps the promise that it may have given and forgotten.
+After an election timeout, a follower first runs a pre-vote (§9.6), and raises its term only if it could win. A replica
+that recently heard from the leader ignores vote requests (CheckQuorum, §6.2), so that a badly connected replica cannot
+depose the leader. The exceptions are a leadership transfer, and a connection closed by the leader's kernel, which is
+stronger evidence of a crash than a timeout.
+
+A follower that acks a read round also promises, for `promise_s`, to support no election except a leadership transfer.
+The leader's read lease depends on this (see `consensus.raft.reads`). A restarted replica waits for the same time,
+because it may have made that promise before the restart.
 
 Source: thesis §3.4, §3.6, §9.6; Howard & Abraham, "Raft does not guarantee liveness in the face of network faults"
-(2020), for why pre-vote and CheckQuorum are only right together.
+(2020), for why pre-vote and CheckQuorum are only correct together.
 """
 
 from __future__ import annotations
@@ -23,17 +25,19 @@ from consensus.raft.quorum import VoteResult
 from mesh.names import NodeId
 
 RELUCTANT_TIMEOUTS = 3
-"""Election timeouts that a reluctant replica skips. It campaigns after them, because it may have the only log that can
-win, or all voters may be reluctant."""
+"""Election timeouts skipped by a replica that prefers not to lead.
+
+It campaigns after that, because it may have the only log that can win, or no voter may want to lead.
+"""
 
 
 class Election:
-    """The timers of a replica that does not lead, and the tally of one that wants to.
+    """A non-leader's election timers, its vote count as a candidate, and its answers to vote requests.
 
     Args:
         core: The replica's shared state.
-        may_vote: False for a replica whose store is new: it has forgotten its votes, so it casts none and does not
-            stand until it is re-admitted.
+        may_vote: False if the replica's log store is new. It has lost its earlier votes, so it neither votes nor
+            campaigns until it is re-admitted.
     """
 
     def __init__(self, core: Core, *, may_vote: bool) -> None:
@@ -46,9 +50,9 @@ class Election:
         self._leader_heard_at = -inf
         self._leader_link_closed = False
         self._votes: dict[NodeId, bool] = {}
-        self._round_heard = (0, 0)  # and before that the term
+        self._round_heard = (0, 0)  # (term, read round)
         self.bound_until = core.now + core.config.promise_s
-        """Until then this replica helps nobody else to lead."""
+        """Until this time the replica does not vote or campaign, because the leader may hold a read lease."""
         self.reset_timer()
 
     def next_deadline(self) -> float:
@@ -57,20 +61,20 @@ class Election:
     # --- timers -----------------------------------------------------------------------------------------------
 
     def reset_timer(self) -> None:
-        """Wait a whole timeout from now, drawn anew."""
+        """Restart the election timer with a new random timeout."""
         core = self._core
         self.deadline = core.now + core.rng.uniform(core.election_min_s, core.election_max_s)
         self.shortcut_at = inf
 
     def hear_leader(self) -> None:
-        """A message of the present term's leader came. A granted pre-vote is none."""
+        """Record a message from the current leader and reset the election timer. A granted pre-vote does not count."""
         self._leader_heard_at = self._core.now
         self._leader_link_closed = False
         self._skipped = 0
         self.reset_timer()
 
     def hear_round(self, round_number: int) -> None:
-        """The leader wants an answer: to a new round it is a promise. One at rest asks by the number of the last."""
+        """Promise not to vote for `promise_s` if a heartbeat starts a new read round. Idle leaders repeat the last."""
         if round_number > 0 and self._round_heard != (self._core.term, round_number):
             self._round_heard = self._core.term, round_number
             self.bound_until = self._core.now + self._core.config.promise_s
@@ -80,9 +84,9 @@ class Election:
         return self._core.now < self.bound_until
 
     def leader_link_closed(self) -> None:
-        """The kernel of the leader's machine closed its link to us: it is gone, or so it seems from here.
+        """Schedule an early election, because the leader's kernel closed the connection and it has probably crashed.
 
-        The short random wait lets one follower be first, or several would split the vote and wait a whole timeout.
+        A short random delay lets one follower go first. A split vote would cost a full election timeout.
         """
         core = self._core
         self._leader_link_closed = True
@@ -90,7 +94,7 @@ class Election:
         self.shortcut_at = min(self.shortcut_at, begins_at + core.rng.uniform(0, core.heartbeat_s / 2))
 
     def shields_leader(self) -> bool:
-        """Whether a leader was heard so lately that this replica helps nobody to replace it."""
+        """Return whether to ignore vote requests, because this replica leads or recently heard from a leader."""
         core = self._core
         if core.is_leader or self.is_bound:
             return True
@@ -98,7 +102,7 @@ class Election:
             return False
         return core.now - self._leader_heard_at < core.election_min_s
 
-    # --- standing ---------------------------------------------------------------------------------------------
+    # --- campaigning --------------------------------------------------------------------------------------------
 
     def may_stand(self) -> bool:
         return self.may_vote and self._core.members.may_campaign(self._core.me)
@@ -111,11 +115,11 @@ class Election:
         return self._skipped <= RELUCTANT_TIMEOUTS
 
     def note_elected(self) -> None:
-        """Start counting skipped timeouts again, for the time after this leadership."""
+        """Reset the count of skipped election timeouts after winning an election."""
         self._skipped = 0
 
     def start_pre_vote(self) -> VoteResult:
-        """Ask whether an election could be won. The leader is forgotten; term and vote stay."""
+        """Become a pre-candidate and request pre-votes. This clears the known leader, but keeps the term and vote."""
         core = self._core
         core.role = RaftRole.PRE_CANDIDATE
         core.leader = None
@@ -128,7 +132,7 @@ class Election:
         return quorum.vote_result(core.members.current, self._votes)
 
     def start_vote(self, *, transfer: bool) -> None:
-        """Raise the term and ask for votes. Requests and the own vote wait for the disk."""
+        """Raise the term and request votes. The requests and the self-vote wait until the new term is durable."""
         core = self._core
         core.role = RaftRole.CANDIDATE
         core.leader = None
@@ -141,7 +145,7 @@ class Election:
                 core.send_after_persist(voter, request)
 
     def count_own_vote(self) -> VoteResult:
-        """This term and the vote for ourselves are durable."""
+        """Count this candidate's vote for itself, once its term and vote are durable."""
         return self._count(self._core.me, granted=True)
 
     def receive_pre_vote_reply(self, sender: NodeId, reply: PreVoteReply) -> VoteResult:
@@ -159,9 +163,10 @@ class Election:
     # --- voting -----------------------------------------------------------------------------------------------
 
     def answer_pre_vote(self, sender: NodeId, request: PreVoteRequest) -> None:
-        """Neither term, vote nor timer change. Learners answer, too: they may be voters and not know it.
+        """Answer a pre-vote request without changing the term, vote or election timeout.
 
-        Silence while a leader is shielded; a refusal otherwise, whose envelope tells a candidate that is behind.
+        Learners answer too, because they may have been promoted without knowing it. The request is ignored while a
+        leader is active. Otherwise even a rejection is sent, so that a stale candidate learns the current term.
         """
         core = self._core
         if self.shields_leader():
@@ -173,11 +178,11 @@ class Election:
         )
         core.send(sender, PreVoteReply(request.for_term, granted))
         if granted and self.shortcut_at != inf:
-            # Someone was first: let it try before we do. The real timer runs on.
+            # Delay the early election, so that this candidate can go first. The regular timer keeps running.
             self.shortcut_at = core.now + core.rng.uniform(core.heartbeat_s / 2, core.heartbeat_s)
 
     def answer_vote(self, sender: NodeId, request: VoteRequest) -> None:
-        """In the present term. One vote a term, for a log not behind ours; said when it is durable (thesis §3.6.1)."""
+        """Grant at most one vote per term, to an up-to-date candidate, and send it once durable (thesis §3.6.1)."""
         core = self._core
         granted = (
             self.may_vote
@@ -190,6 +195,6 @@ class Election:
             core.send(sender, VoteReply(granted=False))
             return
         core.vote = sender
-        core.role = RaftRole.FOLLOWER  # a pre-candidate that helps another has given up its own wish
+        core.role = RaftRole.FOLLOWER  # a pre-candidate that votes for another node abandons its own campaign
         self.reset_timer()
         core.send_after_persist(sender, VoteReply(granted=True))

@@ -1,12 +1,13 @@
-"""Whose messages are heard: those of the epoch, the memory and the start that are known.
+"""Fencing: drop Raft messages from another recovery epoch, an unregistered log store, or a superseded boot.
 
-A replica that lost its log, or runs on an old copy of it, has forgotten what it promised. What it says of its log and
-its vote must not be counted beside promises that it does not remember. What it says as a *leader* may be heard: a
-quorum of others has elected it, and a follower whose ledger lags could never catch up otherwise.
+A replica that lost its log, or runs on an old copy of it, has forgotten its votes and acknowledgements, so its replies
+must not count towards a quorum. Its messages as a *leader* are accepted: a quorum of other replicas elected it, and a
+follower with an outdated cluster state could otherwise never catch up.
 
-For the same reason the ledger's word on stores has a date, the index it was applied at: all of a mesh may restart
-from an old ledger snapshot, with the entries that re-admitted a replica in the log and not yet known to be committed.
-A replica that became a voter *after* the date is heard, or nobody could ever be elected to commit those entries.
+For the same reason, the list of registered stores is valid only as of the index at which it was applied. A whole mesh
+may restart from an old snapshot, with a replica's re-admission in the log but not yet known to be committed. So a
+replica that became a voter *after* that index is accepted; otherwise no leader could be elected to commit those
+entries.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _START = attrgetter("store_id", "boot_counter", "boot_nonce")
 
 
 class Fences:
-    """The stores that the ledger knows, and the newest start heard of each node."""
+    """Filters Raft messages by each sender's registered log store and its latest known boot."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -34,20 +35,20 @@ class Fences:
         self._epoch_told = core.epoch
 
     def set_known(self, known: Mapping[NodeId, ReplicaMark]) -> None:
-        """Take the word of the ledger, as applied by now, for each node's store and newest registered start."""
+        """Set each node's registered log store and latest boot, from the cluster state at the applied index."""
         self._known = dict(known)
         self._known_at = self._core.log.applied
         self._told.clear()
 
     def admits(self, envelope: Envelope) -> bool:
-        """Whether this message is to be looked at. It is of this group, and of another node: the host sees to it."""
+        """Return whether to process a message. The caller has checked that it is for this group, from another node."""
         if envelope.epoch != self._core.epoch:
             self._answer_other_epoch(envelope)
             return False
         sender = envelope.sender
         is_reply = isinstance(envelope.body, REPLIES)
         if is_reply and not self._core.members.current.includes(sender.node_id):
-            return False  # of a replica that was removed, perhaps: it counts nowhere
+            return False  # probably from a removed replica, which is in no quorum
         if is_reply and self.is_foreign(sender):
             why: str | None = "its Raft log is not the registered one"
         else:
@@ -58,13 +59,13 @@ class Fences:
         return why is None
 
     def is_foreign(self, mark: ReplicaMark) -> bool:
-        """Whether the ledger knows another store for this node, and it was not made a voter since."""
+        """Return whether the node's log store differs from the registered one, unless it has since become a voter."""
         if self._known.get(mark.node_id, mark).store_id == mark.store_id:
             return False
         return not self._core.members.was_promoted_after(mark.node_id, self._known_at)
 
     def _answer_other_epoch(self, envelope: Envelope) -> None:
-        """The older side is told, and answers nothing, so that two epochs cannot keep each other talking."""
+        """Send `EpochOver` to a sender from an older epoch. Only report a newer epoch, so that replies cannot loop."""
         sender = envelope.sender.node_id
         if envelope.epoch < self._core.epoch:
             self._core.send(sender, EpochOver())
@@ -76,14 +77,14 @@ class Fences:
         known = self._known.get(mark.node_id)
         newest = self._newest.get(mark.node_id)
         if known is not None and known is newest and _START(known) == _START(mark):
-            return None  # as nearly always
+            return None  # the common case
         if known is not None and known.store_id == mark.store_id and known.boot_counter >= mark.boot_counter:
             if known.boot_counter > mark.boot_counter:
                 return "a later boot of the sender is registered"
             if known.boot_nonce != mark.boot_nonce:
                 return "another copy of the sender registered this boot first"
             if newest is None or newest.boot_counter <= known.boot_counter:
-                newest = self._newest[mark.node_id] = known  # whoever was heard first: this one is the registered one
+                newest = self._newest[mark.node_id] = known  # the registered boot wins, whichever copy was heard first
         elif known is not None and known.store_id == mark.store_id and not mark.remembers(known):
             return "its state does not follow from its registered boot"
         if newest is None or newest.store_id != mark.store_id or newest.boot_counter < mark.boot_counter:

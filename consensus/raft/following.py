@@ -1,4 +1,4 @@
-"""The follower's side of the log: take what the leader sends, refuse what does not fit, say so when it is durable.
+"""The follower's side of log replication: handling of AppendEntries and heartbeats.
 
 Source: thesis §3.5, figure 3.1 "AppendEntries RPC".
 """
@@ -11,14 +11,14 @@ from mesh.names import NodeId
 
 
 def receive_append(core: Core, leader: NodeId, append: Append) -> None:
-    """Append what fits and acknowledge it after the disk has it.
+    """Handle AppendEntries: reject it if the logs do not match, or else append and acknowledge once durable.
 
-    The log is cut only at the first entry that *conflicts*. An Append that is short, late or a duplicate cuts
-    nothing, and nothing committed is ever cut.
+    The log is truncated only at the first *conflicting* entry. A short, late or duplicate Append truncates nothing, and
+    committed entries are never truncated.
     """
     log = core.log
     if append.prev_index < log.commit:
-        # Late or doubled. All that is committed agrees with the leader; the rest will be told when it comes.
+        # Late or duplicate. The committed prefix is known to match the leader's log, so acknowledge that.
         core.acknowledge(leader, log.commit)
         return
     if log.term_at(append.prev_index) != append.prev_term:
@@ -33,15 +33,17 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
         core.append(append.entries[at:])
         break
     verified = append.prev_index + len(append.entries)
-    # Only what this very message verified may be committed: behind it may stand what the leader never sent.
+    # Commit only as far as this message verified: later entries may be from another leader.
     core.verified = max(core.verified, verified)
     log.commit_to(min(append.commit, verified))
     core.acknowledge(leader, verified)
 
 
 def receive_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
-    """Its commit index was acknowledged under this name to this leader, but perhaps by a memory that is gone: an old
-    copy of the home holds other entries there. So it counts as far as this life has found both logs to be the same.
+    """Handle a heartbeat, advancing the commit index only as far as this boot has matched the leader's log.
+
+    The leader sends an index that this node acknowledged. But the node may since have been restored from an old copy of
+    its state directory, which holds different entries there.
     """
     rises = core.log.commit_to(min(heartbeat.commit, core.verified))
     answer_heartbeat(core, leader, heartbeat)
@@ -49,15 +51,15 @@ def receive_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
 
 
 def answer_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
-    """Most heartbeats of an idle group want no answer: hearing the leader is all that they are for."""
+    """Reply to a heartbeat if the leader asked for a reply. Most heartbeats of an idle group do not ask."""
     if heartbeat.round != UNASKED:
         core.send(leader, HeartbeatReply(heartbeat.round))
 
 
 def well_formed(append: Append) -> bool:
-    """Whether the entries follow each other and `prev_index`, with terms that do not fall.
+    """Return whether the entries are consecutive after `prev_index` and their terms never decrease.
 
-    A peer whose program is broken must not break ours; the decoder has checked types and sizes before.
+    This guards against a buggy peer. The decoder has already checked types and sizes.
     """
     index, term = append.prev_index, append.prev_term
     for entry in append.entries:

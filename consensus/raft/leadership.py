@@ -1,7 +1,7 @@
-"""A leader's life in one term: its no-op, its rounds of heartbeats, its proposals, and why it ends.
+"""The leader's state for one term: its initial no-op, heartbeats, proposals and reasons to step down.
 
-The object lives from election to step-down; whatever a leader knows dies with it. When it finds that it must end, it
-says why in `over`, and `raft.Raft` carries that out.
+A `Leadership` exists from election to step-down and holds all leader-only state. When the leader must step down, it
+sets `over` to the reason, and `Roles` performs the transition.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from mesh.names import NodeId
 
 
 class Leadership:
-    """From the no-op on: nothing is read, changed or told before it is committed (thesis §6.4)."""
+    """Leader-only state for one term. Reads and membership changes require its no-op to be committed (thesis §6.4)."""
 
     def __init__(self, core: Core, reads: Reads) -> None:
         self._core = core
@@ -54,13 +54,13 @@ class Leadership:
     # --- time -------------------------------------------------------------------------------------------------
 
     def next_deadline(self, *, writing: bool) -> float:
-        """A leader without followers and without a write under way has nothing to wait for."""
+        """Return when `tick` is next due. A leader with no followers and no pending write needs no heartbeat timer."""
         if not self.replication.peers and not writing:
             return self.transfer.deadline
         return min(self.heartbeat_at, self.transfer.deadline, self.replication.tell_at)
 
     def tick(self, *, is_stalled: bool) -> None:
-        """Heartbeats; and the two proofs of being able to lead: a quorum that answers, and a disk that writes."""
+        """Send heartbeats when due, or request a step-down if the quorum is lost or the disk is stalled."""
         core = self._core
         self.transfer.tick()
         if core.now < self.heartbeat_at:
@@ -74,9 +74,9 @@ class Leadership:
             self.replication.broadcast_heartbeat(self._reads.round, asks=self._reads.is_proving)
 
     def is_at_rest(self) -> bool:
-        """Whether heartbeats are all that is left to do: everybody has everything, and nobody waits for anything."""
+        """Return whether the group is idle: all followers are up to date, and no read or transfer is pending."""
         if not self.replication.peers:
-            return False  # and no heartbeats either
+            return False  # no followers, so no idle heartbeats
         log = self._core.log
         is_done = self.ready and log.last_index == log.commit == log.stable == log.applied
         is_idle = self.transfer.target is None and not len(self._reads)
@@ -100,7 +100,7 @@ class Leadership:
         return entries[0].index, core.term
 
     def change_membership(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """One change at a time, and none before this term has committed something."""
+        """Append a configuration change, unless another is in progress or this term has not committed an entry yet."""
         core = self._core
         if not self.ready:
             return Busy(core.me, "the leader was only just elected")
@@ -127,15 +127,15 @@ class Leadership:
         self._count(entry.size_bytes())
         self.replication.sync_peers()
         self._reads.check_round()
-        # The new quorum may be one that has all already: a group that shrinks to its leader.
+        # The new quorum may already have every entry, as when the group shrinks to its leader.
         self.check_commit()
         return entry.index
 
     def leave_joint(self) -> bool:
-        """Once the joint configuration is applied, by whichever leader sees that (thesis §4.3).
+        """Append the final configuration once the joint one is applied, even if another leader began it (thesis §4.3).
 
         Returns:
-            Whether it was time to.
+            Whether an entry was appended.
         """
         core = self._core
         is_due = self.ready and core.members.current.is_joint and core.members.current_index <= core.log.applied
@@ -144,7 +144,7 @@ class Leadership:
         return is_due
 
     def start_transfer(self) -> NodeId | Refusal:
-        """Hand over to the living voter that has most of the log, preferring one that has not just failed to."""
+        """Start a leadership transfer to the most up-to-date live voter, avoiding the last target that failed."""
         if self.transfer.target is not None:
             return Busy(self.transfer.target, "leadership is being handed over")
         voters = [peer for peer in self.replication.peers.values() if peer.node_id in self._core.members.current.voters]
@@ -157,15 +157,15 @@ class Leadership:
         return best.node_id
 
     def hand_over(self) -> None:
-        """On the way out: the voter that will win is told to begin, if there is one."""
+        """Send `TimeoutNow` to a live voter with the complete log, if any, before stepping down."""
         successor = self.replication.best_successor()
         if successor is not None:
             self._core.send(successor, TimeoutNow())
 
-    # --- answers ----------------------------------------------------------------------------------------------
+    # --- replies ------------------------------------------------------------------------------------------------
 
     def receive(self, sender: ReplicaMark, body: Body) -> None:
-        """A follower's reply in this term."""
+        """Handle a follower's reply from the current term."""
         peer = self.replication.hear(sender)
         match body:
             case Appended():
@@ -193,14 +193,14 @@ class Leadership:
         self._snapshots.give_chunk(self.replication.peers[to], chunk)
 
     def check_commit(self) -> bool:
-        """The own disk, a follower or the configuration changed what a quorum has; returns whether that is more."""
+        """Recompute the commit index after a local write or a configuration change, and return whether it advanced."""
         rises = self.replication.advance_commit()
         if rises:
             self.check_progress()
         return rises
 
     def check_progress(self) -> None:
-        """The commit index rose."""
+        """Handle a new commit index: become ready once the no-op commits, and step down once no longer a voter."""
         core = self._core
         if not self.ready and core.log.commit >= self._noop_index:
             self.ready = True
@@ -209,10 +209,10 @@ class Leadership:
         if not core.members.is_pending and not core.members.current.is_voter(core.me):
             self.over = "the configuration without this replica is committed"
 
-    # --- the way out ------------------------------------------------------------------------------------------
+    # --- output -------------------------------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Say what is due: a read round, what followers lack, which snapshot bytes are needed."""
+        """Queue all output that is due: a read round, entries for followers, and requests for snapshot chunks."""
         if self._reads.start_round(ready=self.ready):
             self.replication.broadcast_heartbeat(self._reads.round, asks=True)
         if self.replication.flush(self._reads.round):

@@ -1,12 +1,13 @@
-"""The log as the machine sees it: what is in memory, how much of it the disk has, how far it is committed.
+"""The in-memory Raft log, with its durable, committed and applied positions.
 
     compacted │ first … snapshot.index … applied ≤ handed ≤ min(commit, stable) … stable … last
               └ base = first - 1
 
-`stable` is how far the log *in memory* is also the log *on disk*. A truncation lowers it even while a write is under
-way: what that write makes durable above the cut is no longer this log, and its completion must not count.
+`handed` is the last entry given to the driver to apply. `stable` is the last index up to which the log on disk matches
+the log in memory. A truncation lowers it even during a write, so that the completed write does not mark the replacement
+entries as durable.
 
-The term of a compacted index is unknown, which is not 0: 0 would match the beginning of a log.
+The term of a compacted index is None rather than 0, because 0 would match the beginning of a log.
 """
 
 from __future__ import annotations
@@ -18,16 +19,18 @@ from math import inf
 from consensus.raft.messages import LogEntry, SnapshotMeta, size_of, tail_within
 
 APPLIED_AT_ONCE = 512
-"""Entries: a long row of them must not keep the loop from all else."""
+"""Maximum entries applied in one batch, so that a long backlog does not block the event loop."""
 
 
 class LogView:
-    """Invariants: base ≤ snapshot.index ≤ last (or the log is empty there), applied ≤ handed ≤ commit ≤ last.
+    """The in-memory Raft log.
+
+    Invariants: base ≤ snapshot.index ≤ last (or the log is empty there), applied ≤ handed ≤ commit ≤ last.
 
     Args:
-        snapshot: The newest durable one; index 0 is the group's beginning.
-        entries: The recovered tail, without gaps, perhaps beginning before the snapshot's end.
-        applied: How far the state machine got; committed, hence.
+        snapshot: The newest durable snapshot; index 0 is the group's beginning.
+        entries: The recovered entries, without gaps. They may overlap the snapshot.
+        applied: The state machine's applied index, which is therefore known to be committed.
     """
 
     def __init__(
@@ -39,7 +42,7 @@ class LogView:
         self._entries = list(entries) if connects(snapshot, entries) else []
         self._base = self._entries[0].index - 1 if self._entries else snapshot.index
         self._base_term = snapshot.term if self._base == snapshot.index else (0 if self._base == 0 else base_term)
-        # Entries that do not connect are of a log that a snapshot replaced; the crash came before its reset.
+        # If the entries do not continue the snapshot, the node crashed between installing it and resetting the log.
         self._reset_wanted = bool(entries) and not self._entries
         self._truncate_wanted: int | None = None
         self.last_index = self._base + len(self._entries)
@@ -50,7 +53,7 @@ class LogView:
         self.applied = self.commit
         assert self.commit <= self.last_index, "the state machine has applied what the log does not hold"
 
-    # --- what is there ----------------------------------------------------------------------------------------
+    # --- reading ------------------------------------------------------------------------------------------------
 
     @property
     def first_index(self) -> int:
@@ -63,7 +66,7 @@ class LogView:
         return term
 
     def term_at(self, index: int) -> int | None:
-        """The term of this entry; None if it is compacted or not there."""
+        """Return the term of the entry at `index`, or None if it is compacted or absent."""
         if self._base < index <= self.last_index:
             return self._entries[index - self._base - 1].term
         if index == self._base:
@@ -71,12 +74,12 @@ class LogView:
         return self.snapshot.term if index == self.snapshot.index else None
 
     def entries(self, first: int, last: int) -> tuple[LogEntry, ...]:
-        """The entries first … last, all of which must be there."""
+        """Return the entries from `first` to `last` inclusive, all of which must be in the log."""
         assert self._base < first, f"entry {first} is compacted"
         return tuple(self._entries[first - self._base - 1 : last - self._base])
 
     def batch(self, first: int, *, entries_max: int, bytes_max: int) -> tuple[tuple[LogEntry, ...], int]:
-        """As many entries from `first` on as fit, at least one if there is one; and how many bytes they are."""
+        """Return the entries from `first` on that fit the limits (at least one, if any), and their size in bytes."""
         batch = self.entries(first, min(self.last_index, first + entries_max - 1))
         size_bytes = size_of(batch)
         if size_bytes <= bytes_max:
@@ -92,14 +95,15 @@ class LogView:
         return size_of(self.entries(first, last)) if first <= last else 0
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a candidate with this log may have our vote (thesis §3.6.1)."""
+        """Return whether a candidate's log is at least as up to date as this one (thesis §3.6.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def agreement_hint(self, index: int, term: int) -> tuple[int, int]:
-        """The largest index ≤ `index` whose term is ≤ `term` or unknown, and that term (0: unknown).
+        """Return the largest index ≤ `index` whose term is ≤ `term` or unknown, and that term (0: unknown).
 
-        Above it the other log cannot agree with this one; so a whole run of entries of one term costs one
-        message. Source: etcd-io/raft `findConflictByTerm`.
+        The peer's log cannot match above that index, so one message skips a whole term of conflicting entries.
+
+        Source: etcd-io/raft `findConflictByTerm`.
         """
         index = min(index, self.last_index)
         while (ours := self.term_at(index)) is not None and ours > term:
@@ -114,7 +118,7 @@ class LogView:
         self.last_index += len(entries)
 
     def truncate_from(self, index: int) -> None:
-        """Forget this entry and all after it; never a committed one."""
+        """Delete the entries from `index` on. They must not be committed."""
         assert index > self.commit, f"entry {index} is committed ({self.commit}) and was to be truncated"
         if index <= max(self.stable, self._persisting_to):
             self._truncate_wanted = index if self._truncate_wanted is None else min(index, self._truncate_wanted)
@@ -132,7 +136,7 @@ class LogView:
         return True
 
     def take_committed(self) -> tuple[LogEntry, ...]:
-        """What may be applied next: committed, and durable here, so that no crash leaves a state without its log."""
+        """Return the next entries to apply: committed and locally durable, so the state is never ahead of the log."""
         ready = min(self.commit, self.stable, self.handed + APPLIED_AT_ONCE)
         if ready <= self.handed:
             return ()
@@ -148,7 +152,7 @@ class LogView:
 
     @property
     def ready(self) -> int:
-        """How many entries `take_committed` would give."""
+        """The number of committed, durable entries that have not yet been handed out to be applied."""
         return min(self.commit, self.stable) - self.handed
 
     @property
@@ -156,7 +160,7 @@ class LogView:
         return self._reset_wanted or self._truncate_wanted is not None or self.last_index > self.stable
 
     def take_unstable(self) -> tuple[SnapshotMeta | None, int | None, tuple[LogEntry, ...]]:
-        """What has to be written: reset, truncation, entries. One write at a time; `stabilized` ends it."""
+        """Return the next disk write as (reset, truncation, entries). Call `stabilized` before taking another."""
         reset = self.snapshot if self._reset_wanted else None
         truncate = None if self._reset_wanted else self._truncate_wanted
         entries = self.entries(self.stable + 1, self.last_index) if self.last_index > self.stable else ()
@@ -166,22 +170,22 @@ class LogView:
         return reset, truncate, entries
 
     def stabilized(self) -> None:
-        """The write last taken is durable, as far as it is still this log."""
+        """Mark the entries of the last write as durable, except those truncated since."""
         self.stable = max(self.stable, self._persisting_to)
 
     # --- snapshots --------------------------------------------------------------------------------------------
 
     def compact(self, snapshot: SnapshotMeta, *, keep_entries: int, keep_bytes: int, held_back: float = inf) -> int:
-        """A durable snapshot was taken of what is applied: forget old entries, but for a tail for slow followers.
+        """Discard the entries covered by a durable local snapshot, keeping a tail for slow followers.
 
         Args:
-            snapshot: The one that was taken.
-            keep_entries: So many stay before it.
-            keep_bytes: But no more than this.
-            held_back: All that follows on this entry stays as well.
+            snapshot: The new snapshot.
+            keep_entries: The number of entries to keep before the snapshot's index.
+            keep_bytes: The size limit of those entries.
+            held_back: Also keep all entries after this index.
 
         Returns:
-            The index up to which entries are gone.
+            The last discarded index.
         """
         assert self.snapshot.index <= snapshot.index <= self.applied, "a snapshot holds what was applied, and no less"
         self.snapshot = snapshot
@@ -195,8 +199,10 @@ class LogView:
         return self._base
 
     def restore(self, snapshot: SnapshotMeta) -> None:
-        """A snapshot from the leader takes the log's place. One that the log agrees with is never installed: it only
-        tells how far the log is committed (thesis §5.1)."""
+        """Replace the log with a snapshot from the leader.
+
+        A snapshot that matches the log is never installed; it only advances the commit index (thesis §5.1).
+        """
         assert snapshot.index > self.commit, "a snapshot of what is committed here is not installed"
         assert self.term_at(snapshot.index) != snapshot.term, "the log holds all of that snapshot"
         self._entries = []
@@ -209,10 +215,10 @@ class LogView:
 
 
 def connects(snapshot: SnapshotMeta, entries: Sequence[LogEntry]) -> bool:
-    """Whether a recovered log continues this snapshot.
+    """Return whether the recovered entries continue the snapshot.
 
     Raises:
-        AssertionError: It begins after a gap; entries are missing that no snapshot stands for.
+        AssertionError: Entries are missing between the snapshot and the first recovered entry.
     """
     if not entries:
         return False

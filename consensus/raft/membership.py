@@ -1,8 +1,8 @@
-"""Which configuration acts, at which index, and what may follow it.
+"""Raft membership: the configuration in effect at each log index, and which changes are allowed.
 
-A configuration acts from the moment its entry is in the log, committed or not, and reverts if the entry is truncated
-(thesis §4.1). A change of voters goes through a joint configuration, in which every decision needs both
-majorities; the leader leaves it by a second entry, proposed once the first is applied (thesis §4.3).
+A configuration takes effect when its entry is appended, committed or not, and reverts if the entry is truncated (thesis
+§4.1). A change of voters uses joint consensus, in which every decision needs both majorities. The leader appends the
+final configuration once the joint one is applied (thesis §4.3).
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from consensus.raft.messages import RAFT, Configuration, EntryKind, LogEntry, Sn
 from mesh.names import NodeId
 
 CATCH_UP_ENTRIES_MAX = 64
-"""A learner this near to the end of the leader's log, one batch, is caught up."""
+"""A learner counts as caught up when it is at most this many entries (one batch) behind the leader."""
 
 
 class Membership:
-    """The configurations of the log, oldest first; the last one acts."""
+    """The Raft configurations in the log, oldest first. The last one is in effect."""
 
     def __init__(self, log: LogView) -> None:
         self._log = log
@@ -27,26 +27,25 @@ class Membership:
         self.current = self._history[-1][1]
         self.current_index = self._history[-1][0]
         self.everyone: tuple[NodeId, ...] = ()
-        # The whole tail is looked at before any timer can fire, so that a replay never shows a smaller group for a
-        # moment.
+        # Scan the whole log before any timer can fire, so that replay never exposes an older, smaller configuration.
         entries = log.entries(log.first_index, log.last_index) if log.last_index >= log.first_index else ()
         self.note_appended(entry for entry in entries if entry.index > log.snapshot.index)
         self._refresh()
 
     @property
     def is_pending(self) -> bool:
-        """Whether the acting configuration is not committed yet."""
+        """Whether the current configuration is still uncommitted."""
         return self.current_index > self._log.commit
 
     def committed(self) -> Configuration:
         return self.at(self._log.commit)
 
     def at(self, index: int) -> Configuration:
-        """The configuration of the log up to `index`; what a snapshot at that index has to carry."""
+        """Return the configuration in effect at `index`, which a snapshot at that index must include."""
         return next(configuration for position, configuration in reversed(self._history) if position <= index)
 
     def was_promoted_after(self, node_id: NodeId, index: int) -> bool:
-        """Whether this replica became a voter by an entry of our log above `index`, committed or not."""
+        """Return whether a log entry after `index`, committed or not, made the node a voter."""
         before: Configuration | None = None
         for position, configuration in self._history:
             if position > index and configuration.is_voter(node_id) and not (before and before.is_voter(node_id)):
@@ -55,8 +54,8 @@ class Membership:
         return False
 
     def note_appended(self, entries: Iterable[LogEntry]) -> bool:
-        """Returns whether another configuration acts now."""
-        found, config = False, EntryKind.CONFIG  # to ask an enumeration takes as long as all else in this loop
+        """Record the CONFIG entries among newly appended entries, and return whether there were any."""
+        found, config = False, EntryKind.CONFIG  # hoisted: the enum lookup would double the cost of the loop
         for entry in entries:
             if entry.kind is config:
                 self._history.append((entry.index, RAFT.decode(entry.payload, Configuration)))
@@ -66,7 +65,7 @@ class Membership:
         return found
 
     def note_truncated(self, index: int) -> bool:
-        """Returns whether another configuration acts now."""
+        """Drop the configurations from `index` on, and return whether the current configuration changed."""
         before = len(self._history)
         while self._history[-1][0] >= index:
             self._history.pop()
@@ -74,12 +73,12 @@ class Membership:
         return len(self._history) < before
 
     def note_restored(self, snapshot: SnapshotMeta) -> None:
-        """A snapshot took the log's place: what configurations stood behind it are gone with their entries."""
+        """Reset the configuration history to that of a snapshot that has replaced the log."""
         self._history = [(snapshot.index, snapshot.configuration)]
         self._refresh()
 
     def note_compacted(self, snapshot: SnapshotMeta) -> None:
-        """Forget the configurations before the one that acts at this snapshot."""
+        """Drop the configurations older than the one in effect at the snapshot's index."""
         while len(self._history) > 1 and self._history[1][0] <= snapshot.index:
             self._history.pop(0)
 
@@ -88,11 +87,11 @@ class Membership:
         self.everyone = self.current.everyone()
 
     def may_campaign(self, node_id: NodeId) -> bool:
-        """Whether this replica may stand for election.
+        """Return whether the node may campaign for leadership.
 
-        A voter of the acting configuration, of either half: should only a voter-to-be hold the newest committed
-        entries, nobody else could win. And a voter of the committed one that an uncommitted entry takes out: it may
-        be the only one that holds that entry (thesis §4.2.2). A learner never.
+        A voter in either half of the current configuration may, because an incoming voter might be the only one with
+        the newest committed entries. So may a voter whose removal is uncommitted, because it might be the only one with
+        that entry (thesis §4.2.2). A learner may not.
         """
         if self.current.is_voter(node_id):
             return True
@@ -107,14 +106,14 @@ def next_configuration(
     is_caught_up: Callable[[NodeId], bool],
     is_alive: Callable[[NodeId], bool],
 ) -> Configuration | str:
-    """The configuration to append for this wish, joint if voters change; or the reason why there is none.
+    """Return the configuration to append for a membership change (joint if voters change), or the reason to refuse it.
 
     Args:
-        current: The acting one, committed and not joint.
-        voters: The voters wanted.
-        learners: The learners wanted; who is in neither is removed.
-        is_caught_up: Whether the leader has seen this replica near the end of its log.
-        is_alive: Whether the leader heard from it within an election timeout.
+        current: The current configuration, committed and not joint.
+        voters: The requested voters.
+        learners: The requested learners. A replica in neither set is removed.
+        is_caught_up: Returns whether a replica is near the end of the leader's log.
+        is_alive: Returns whether the leader heard from a replica within an election timeout.
     """
     if not voters:
         return "a group needs a voter"
@@ -137,6 +136,6 @@ def next_configuration(
 
 
 def left_configuration(joint: Configuration) -> Configuration:
-    """What follows a joint configuration."""
+    """Return the final configuration that follows a joint one."""
     assert joint.is_joint, "only a joint configuration is left"
     return Configuration(joint.voters, frozenset(), joint.learners)

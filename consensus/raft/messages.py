@@ -1,7 +1,7 @@
-"""All that Raft replicas say to each other, and what they keep on disk; one class a message.
+"""Raft's wire messages and persistent records, one class each.
 
-Every message travels in an `Envelope`, whose term is always the sender's current one. What a pre-vote is *about*
-(a term that nobody is in yet) stands in its body, so that no envelope ever claims a term it does not have.
+Every message travels in an `Envelope`, whose term is always the sender's current term. A pre-vote carries its proposed
+future term in the body instead.
 
 Source: thesis figure 3.1 (append, vote), §9.6 (pre-vote), §6.4 (read index), figure 5.3 (snapshot chunks), §3.10
 (leadership transfer).
@@ -21,12 +21,12 @@ RAFT = Codec(Limits(total_bytes_max=1024 * 1024 + 16 * 1024))
 """The codec of messages and of CONFIG entries. A batch holds at most 64 entries and 1 MiB with their overhead."""
 
 ENTRY_OVERHEAD_BYTES = 32
-"""Counted for each entry beside its payload, so that a batch of empty entries has a size, too."""
+"""Bytes counted per entry in addition to its payload, so that empty entries also count towards size limits."""
 
 
 class EntryKind(Enum):
-    NORMAL = 1  # the state machine's business
-    CONFIG = 2  # an encoded Configuration; ours, the state machine ignores it
+    NORMAL = 1  # a command for the state machine
+    CONFIG = 2  # an encoded Configuration; the state machine ignores it
     NOOP = 3  # what a new leader appends to commit its term (thesis §6.4); the state machine ignores it
 
 
@@ -42,14 +42,14 @@ class LogEntry:
 
 
 def size_of(entries: Sequence[LogEntry]) -> int:
-    """The bytes of all of them; without a call for each, for there may be thousands, or just one, again and again."""
+    """Return the total size of the entries in bytes. This is a hot path, so it avoids a method call per entry."""
     if len(entries) == 1:
         return len(entries[0].payload) + ENTRY_OVERHEAD_BYTES
     return sum([len(entry.payload) for entry in entries]) + ENTRY_OVERHEAD_BYTES * len(entries)
 
 
 def tail_within(entries: Sequence[LogEntry], bytes_max: int) -> int:
-    """How many of them, counted from the last, have no more bytes than that together."""
+    """Return how many entries at the end of `entries` fit into `bytes_max`."""
     if size_of(entries) <= bytes_max:
         return len(entries)
     for count, entry in enumerate(reversed(entries)):
@@ -61,7 +61,7 @@ def tail_within(entries: Sequence[LogEntry], bytes_max: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """What must be on the disk before anything that rests on it is said."""
+    """The current term and vote, which must be durable before any message that depends on them is sent."""
 
     term: int
     vote: NodeId | None  # whom this replica voted for in this term
@@ -70,7 +70,7 @@ class HardState:
 @RAFT.message("raft.configuration")
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Who takes part. While `voters_outgoing` is not empty the change is joint: both majorities are needed."""
+    """A group's voters and learners. If `voters_outgoing` is not empty it is joint, and both majorities are needed."""
 
     voters: frozenset[NodeId]
     voters_outgoing: frozenset[NodeId]
@@ -87,11 +87,11 @@ class Configuration:
         return node_id in self.voters or node_id in self.voters_outgoing or node_id in self.learners
 
     def keeps(self, node_id: NodeId) -> bool:
-        """Whether this replica still takes part when the change is complete."""
+        """Return whether the node remains a voter or learner once a joint change is complete."""
         return node_id in self.voters or node_id in self.learners
 
     def everyone(self) -> tuple[NodeId, ...]:
-        """All replicas in a fixed order: iteration over a set would differ from process to process."""
+        """Return all voters and learners, sorted because set order differs between processes."""
         return tuple(sorted(self.voters | self.voters_outgoing | self.learners))
 
     def all_voters(self) -> tuple[NodeId, ...]:
@@ -99,16 +99,15 @@ class Configuration:
 
 
 def configuration_of(voters: frozenset[NodeId], learners: frozenset[NodeId] = frozenset()) -> Configuration:
-    """A configuration at rest (not joint)."""
+    """Return a non-joint configuration."""
     return Configuration(voters, frozenset(), learners)
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotMeta:
-    """What a snapshot stands for: all entries up to `index`, the last of them of `term`.
+    """A snapshot's last included index and term, and the last *committed* configuration at that index.
 
-    `configuration` is the last *committed* one at that index. Index 0 is the beginning of the group;
-    its configuration is the one the group was made with.
+    Index 0 is the beginning of the group and holds its initial configuration.
     """
 
     index: int
@@ -118,23 +117,23 @@ class SnapshotMeta:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaMark:
-    """Which memory and which start of a node speaks."""
+    """Identifies a sender by node, log store and boot, so that wiped, restored or cloned nodes can be fenced."""
 
     node_id: NodeId
-    store_id: bytes  # born with the log
-    boot_counter: int  # fsynced, plus one with every start
-    boot_nonce: bytes  # random, of this start
+    store_id: bytes  # generated when the log is created
+    boot_counter: int  # incremented and fsynced at every boot
+    boot_nonce: bytes  # random for each boot
     follows: tuple[tuple[int, bytes], ...] = ()
-    """Counters and nonces of the starts of this store that it may go on from, the oldest first; () if none is known.
+    """(counter, nonce) of the earlier boots that this log store descends from, oldest first; () if unknown.
 
-    The first was surely registered, unless it is the store's first; of the others the home does not know it.
+    The first is known to be registered in the cluster state, unless it is the store's first boot. The others may be.
     """
 
     def remembers(self, known: ReplicaMark) -> bool:
-        """Whether this start goes on from the one that the ledger names.
+        """Return whether this boot descends from `known`, the boot registered in the cluster state.
 
-        An old copy that was started often enough counts higher than the start that it knows nothing of. A copy of the
-        ledger that lags may name one from before the thread begins: that proves nothing against anybody.
+        Counters alone cannot show this: a stale copy that is restarted often enough overtakes the registered counter. A
+        registered boot older than all of `follows` is accepted, because the local cluster state may be lagging.
         """
         start = (known.boot_counter, known.boot_nonce)
         return not self.follows or known.boot_counter < self.follows[0][0] or start in self.follows
@@ -146,7 +145,7 @@ class ReplicaMark:
 @RAFT.message("raft.pre-vote-request")
 @dataclass(frozen=True, slots=True)
 class PreVoteRequest:
-    """Would you vote for me in `for_term`? Changes nothing at the receiver, its term least of all."""
+    """Asks whether the receiver would vote for the sender in `for_term`. It changes neither its term nor its vote."""
 
     for_term: int
     last_index: int
@@ -156,7 +155,7 @@ class PreVoteRequest:
 @RAFT.message("raft.pre-vote-reply")
 @dataclass(frozen=True, slots=True)
 class PreVoteReply:
-    """Names the term that was asked about: the answer of a node behind in terms counts as well."""
+    """The answer to a pre-vote. It repeats `for_term`, so that it counts even if the voter's own term is behind."""
 
     for_term: int
     granted: bool
@@ -165,7 +164,7 @@ class PreVoteReply:
 @RAFT.message("raft.vote-request")
 @dataclass(frozen=True, slots=True)
 class VoteRequest:
-    """In the envelope's term. `transfer`: the leader itself asked for this election (thesis §3.10)."""
+    """RequestVote for the envelope's term. `transfer` is set if the leader asked for the election (thesis §3.10)."""
 
     last_index: int
     last_term: int
@@ -181,19 +180,19 @@ class VoteReply:
 @RAFT.message("raft.timeout-now")
 @dataclass(frozen=True, slots=True)
 class TimeoutNow:
-    """The leader hands over: campaign at once, without a pre-vote."""
+    """Leadership transfer: instructs the receiver to campaign immediately, without a pre-vote."""
 
 
 @RAFT.message("raft.term-over")
 @dataclass(frozen=True, slots=True)
 class TermOver:
-    """Answers a leader of an older term, which steps down on seeing the envelope's (silence deadlocks)."""
+    """The reply to a stale leader, which steps down on seeing the newer term. Ignoring it could deadlock the group."""
 
 
 @RAFT.message("raft.epoch-over")
 @dataclass(frozen=True, slots=True)
 class EpochOver:
-    """Answers anything of an older epoch: the mesh was recovered without the sender."""
+    """The reply to any message from an older epoch: the mesh went through disaster recovery without that node."""
 
 
 # --- the log --------------------------------------------------------------------------------------------------
@@ -211,10 +210,10 @@ class Append:
 @RAFT.message("raft.appended")
 @dataclass(frozen=True, slots=True)
 class Appended:
-    """The sender's log is the leader's up to `match`, and durable.
+    """A successful AppendEntries reply: the follower's log durably matches the leader's up to `match`.
 
-    It is negated by one who is held: that log goes on from a state which it still has to fetch, and is no copy of
-    anything by itself. A leader of an older program passes over that as over a late answer.
+    `match` is negated if the follower still has to fetch the state that its log builds on. Such a log is not a complete
+    copy and must not count towards a commit. Leaders on older versions ignore a negative value as a stale reply.
     """
 
     match: int
@@ -223,7 +222,7 @@ class Appended:
 @RAFT.message("raft.append-refused")
 @dataclass(frozen=True, slots=True)
 class AppendRefused:
-    """The sender does not have `prev_index` as the leader does; the logs may agree at `hint_index` (thesis §3.5)."""
+    """An AppendEntries rejection: the logs differ at `rejected`, and may match at `hint_index` (thesis §3.5)."""
 
     rejected: int
     hint_index: int
@@ -231,7 +230,7 @@ class AppendRefused:
 
 
 UNASKED = -1
-"""The round of a heartbeat that wants no answer."""
+"""The value of `Heartbeat.round` that means that no reply is needed."""
 
 
 @RAFT.message("raft.heartbeat")
@@ -253,14 +252,14 @@ class HeartbeatReply:
 @RAFT.message("raft.read-request")
 @dataclass(frozen=True, slots=True)
 class ReadRequest:
-    number: int  # the asker's own, never used twice in one start of it
+    number: int  # request id, unique within one boot of the requester
 
 
 @RAFT.message("raft.read-reply")
 @dataclass(frozen=True, slots=True)
 class ReadReply:
     number: int
-    boot_nonce: bytes  # the asker's: an answer to an earlier start of it must not be taken for this one's
+    boot_nonce: bytes  # the requester's, so that it can discard replies meant for an earlier boot
     index: int  # -1: refused
 
 
@@ -305,14 +304,14 @@ Body = (
 )
 
 FROM_LEADER = (Append, Heartbeat, SnapshotChunk, TimeoutNow)
-"""What only the leader of the envelope's term can say."""
+"""The message types that only the leader of the envelope's term can send."""
 
 REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, SnapshotReply, TermOver)
-"""What counts only if the sender is in the receiver's configuration."""
+"""The message types that are ignored unless the sender is in the receiver's configuration."""
 
 
 def _sender_without_thread(fields: list[Any]) -> list[Any]:
-    """An envelope of version 1: its sender's mark ended with the nonce."""
+    """Upgrade a version 1 envelope by adding an empty `follows` field to its sender."""
     return [[*field, []] if place == 3 and isinstance(field, list) else field for place, field in enumerate(fields)]
 
 

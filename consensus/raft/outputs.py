@@ -1,4 +1,4 @@
-"""All that comes out of a Raft replica: effects, answers, events, and the reasons for a "no"."""
+"""The outputs of a Raft replica: effects, read results, events, refusals and status."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class RaftRole(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PersistTicket:
-    """Goes to `Raft.persisted` when the write is durable; anything but the newest is stale."""
+    """Identifies one disk write. Pass it to `Raft.persisted` once the write is durable; only the newest is valid."""
 
     number: int
     term: int
@@ -30,10 +30,10 @@ class PersistTicket:
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """One durable write; its parts are to be done in the order of the fields, and fsynced together.
+    """One disk write. The driver must perform its parts in field order and fsync them together.
 
-    `reset_to`: throw the whole log away and begin anew after this snapshot, which is durable already.
-    `truncate_from`: forget this entry and all after it.
+    `reset_to`: discard the whole log and restart it after this snapshot, which is already durable.
+    `truncate_from`: delete the entries from this index on.
     """
 
     ticket: PersistTicket
@@ -51,7 +51,7 @@ class Outgoing:
 
 @dataclass(frozen=True, slots=True)
 class Beat:
-    """The same words for several replicas."""
+    """One heartbeat message addressed to several replicas."""
 
     to: tuple[NodeId, ...]
     envelope: Envelope
@@ -59,10 +59,10 @@ class Beat:
 
 @dataclass(frozen=True, slots=True)
 class NeedSnapshot:
-    """This follower needs the snapshot's bytes from `offset` on: answer with `Raft.snapshot_chunk`.
+    """Asks the driver for snapshot bytes from `offset` on, for a follower. Answer with `Raft.snapshot_chunk`.
 
-    `index` is the snapshot that the transfer began with; 0 means the newest. One that exists no longer is answered
-    with the first bytes of the newest.
+    `index` identifies the snapshot being transferred; 0 means the newest. If that snapshot no longer exists, answer
+    with the first chunk of the newest.
     """
 
     to: NodeId
@@ -72,7 +72,7 @@ class NeedSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ReceivedChunk:
-    """The next bytes of the snapshot that is being received. Offset 0 begins a new one: what was gathered goes."""
+    """The next chunk of an incoming snapshot. Offset 0 starts a new snapshot and discards the earlier chunks."""
 
     meta: SnapshotMeta
     offset: int
@@ -82,9 +82,10 @@ class ReceivedChunk:
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """All bytes are there: check them, write, fsync, rename, restore the state machine, then `snapshot_installed`.
+    """Asks the driver to install a fully received snapshot.
 
-    If they turn out to be damaged: `snapshot_failed`; the log is left as it was.
+    The driver verifies, writes, fsyncs and renames it, restores the state machine, and calls `snapshot_installed`. If
+    the snapshot is corrupt, it calls `snapshot_failed`, and the log is unchanged.
     """
 
     meta: SnapshotMeta
@@ -95,7 +96,7 @@ class InstallSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class ReadReady:
-    """The state machine here has applied `index`, which is at least as new as any write finished before the call."""
+    """A linearizable read may proceed: `index` is applied locally and covers all writes completed before the read."""
 
     token: int
     index: int
@@ -109,22 +110,22 @@ class ReadRefused:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why a request was not taken; nothing changed. `leader` is who might take it, if known."""
+    """A request was rejected and changed nothing. `leader` is the node that might accept it, if known."""
 
     leader: NodeId | None
     reason: str
 
 
 class NotLeader(Refusal):
-    """Only a leader takes this."""
+    """The request was rejected because this replica is not the leader."""
 
 
 class Busy(Refusal):
-    """The leader, and not now: limits, a transfer, another change under way. Retry."""
+    """A retryable rejection by the leader: a limit was hit, or a transfer or membership change is in progress."""
 
 
 class NotAllowed(Refusal):
-    """Asking again without changing something is useless: it is too large, or would leave no live quorum."""
+    """A non-retryable rejection, for example of an oversized entry or a change that would leave no live quorum."""
 
 
 # --- events ---------------------------------------------------------------------------------------------------
@@ -132,7 +133,7 @@ class NotAllowed(Refusal):
 
 @dataclass(frozen=True, slots=True)
 class BecameLeader:
-    """Elected. Not yet to be told to anyone: see `LeaderReady`."""
+    """This replica won an election. Do not announce it as the leader before `LeaderReady`."""
 
     term: int
 
@@ -159,7 +160,7 @@ class SteppedDown:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationChanged:
-    """Acts from now on, committed or not; reverts if its entry is truncated."""
+    """A new configuration is in effect, committed or not. It reverts if its entry is truncated."""
 
     index: int
     configuration: Configuration
@@ -167,7 +168,7 @@ class ConfigurationChanged:
 
 @dataclass(frozen=True, slots=True)
 class NewerEpochSeen:
-    """The mesh was recovered without this replica: it has to save its tail and become a learner."""
+    """The mesh went through disaster recovery without this replica. It must save its log tail and be a learner."""
 
     epoch: int
     sender: NodeId
@@ -175,7 +176,7 @@ class NewerEpochSeen:
 
 @dataclass(frozen=True, slots=True)
 class MessageFenced:
-    """A message was dropped because its sender's memory or start is not the one that is known."""
+    """A message was dropped because it came from an unregistered log store, a superseded boot or a cloned node."""
 
     sender: NodeId
     why: str
@@ -201,15 +202,16 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """What is to be done since the last call.
+    """The work for the driver since the last `take_output`, like etcd's `Ready`.
 
-    The driver's duties:
-    1. `send` at any time, in order where it can. Losing, doubling, reordering and delaying is allowed.
-    2. `persist`, then `Raft.persisted(ticket)`, then `send_after_persist`. At most one is outstanding: the next
-       output that has one comes after `persisted`. A failed write is `Raft.disk_failed` and the end of the process.
-    3. `chunks`, in order, then `install`; see there.
-    4. `committed`: apply in order, then `Raft.applied_to`. Entries are durable here before they stand in it.
-    5. `compact_to`: entries up to this index may be taken from the disk; a durable snapshot stands for them.
+    The driver's obligations:
+
+    1. Send `send` at any time, preferably in order. Messages may be lost, duplicated, reordered or delayed.
+    2. Write `persist`, call `Raft.persisted(ticket)`, then send `send_after_persist`. No further write is issued
+       before `persisted`. If the write fails, call `Raft.disk_failed` and end the process.
+    3. Store `chunks` in order, then perform `install` (see `InstallSnapshot`).
+    4. Apply `committed` in order, then call `Raft.applied_to`. These entries are already durable locally.
+    5. Entries up to `compact_to` may be deleted from disk, because a durable snapshot covers them.
     """
 
     persist: Persist | None
@@ -225,7 +227,7 @@ class Output:
 
 
 AT_REST = Output(None, (), (), (), (), (), (), None, 0, ())
-"""Nothing is to be done: what most calls find, so it is one value, and known by being it."""
+"""The empty output. It is the most common result, so it is a singleton that callers can test with `is`."""
 
 
 # --- status ---------------------------------------------------------------------------------------------------
@@ -243,7 +245,7 @@ class PeerStatus:
     inflight_bytes: int
     heard_s_ago: float
     is_learner: bool
-    may_vote: bool  # lives and has caught up: a change that makes it a voter is not refused on its account
+    may_vote: bool  # alive and caught up, so it can be promoted to voter
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
-"""A follower as the leader sees it, and the window of what was sent to it and not acknowledged.
+"""The leader's replication progress for each follower, and its window of unacknowledged Appends.
 
-    PROBE      where the logs agree is not known: one Append, then wait for its answer or a heartbeat's
-    REPLICATE  Appends are pipelined; `next_index` runs ahead of `match` by what is in the window
-    SNAPSHOT   what it needs is compacted: no Appends until it has a snapshot that reconnects it
+    PROBE      the match index is unknown: send one Append, then wait for its reply or a heartbeat reply
+    REPLICATE  Appends are pipelined; `next_index` runs ahead of `match` by the entries in the window
+    SNAPSHOT   the entries that the follower needs are compacted: no Appends until it has installed a snapshot
 
 Source: etcd-io/raft `tracker/`.
 """
@@ -23,7 +23,7 @@ class ProgressState(Enum):
 
 
 class Window:
-    """What is in flight to one follower, bounded by messages and bytes; empty when all is acknowledged."""
+    """The unacknowledged Appends to one follower, limited by message count and bytes."""
 
     def __init__(self, *, messages_max: int, bytes_max: int) -> None:
         self._messages_max = messages_max
@@ -40,7 +40,7 @@ class Window:
 
     @property
     def limit(self) -> str:
-        """The setting by which it is full, if it is."""
+        """The name of the setting whose limit was reached. Meaningful only when the window is full."""
         return "raft_in_flight" if len(self._sent) >= self._messages_max else "raft_in_flight_mib"
 
     def add(self, last_index: int, size_bytes: int) -> None:
@@ -49,7 +49,7 @@ class Window:
         self.size_bytes += size_bytes
 
     def acknowledge(self, index: int) -> None:
-        """All messages that end at or before `index` have arrived."""
+        """Release the in-flight messages that end at or before `index`."""
         while self._sent and self._sent[0][0] <= index:
             self.size_bytes -= self._sent.popleft()[1]
 
@@ -59,45 +59,46 @@ class Window:
 
 
 class SnapshotTransfer:
-    """How far a snapshot has come to one follower."""
+    """The progress of a snapshot transfer to one follower."""
 
     __slots__ = ("asked_at", "end", "index", "last_offset", "offset", "progressed_at")
 
     def __init__(self, now: float) -> None:
-        self.index = 0  # of the snapshot; 0 until the first chunk was given
+        self.index = 0  # the snapshot's index; 0 until the first chunk is sent
         self.offset = 0  # the follower has this many bytes
-        self.end = inf  # how many there are; known when the last chunk was given
-        self.last_offset = 0  # where the chunk given last begins
+        self.end = inf  # total size; known once the last chunk is sent
+        self.last_offset = 0  # offset of the most recently sent chunk
         self.progressed_at = now
         self.asked_at = -inf  # when the next chunk was last asked for
 
     @property
     def is_active(self) -> bool:
-        """Whether it has one of the few places for transfers."""
+        """Whether the transfer has started, and so counts towards the limit on concurrent transfers."""
         return self.asked_at > -inf
 
 
 class Progress:
-    """Invariant: 0 ≤ counted ≤ match < next_index. Only the leader of a term has these; they die with that."""
+    """The leader's replication state for one follower in one term. Invariant: 0 ≤ counted ≤ match < next_index."""
 
     def __init__(self, node_id: NodeId, *, next_index: int, window: Window, now: float) -> None:
         self.node_id = node_id
-        self.store_id: bytes | None = None  # of the log that `match` is about; None until it has spoken
-        self.boot_nonce: bytes | None = None  # of the start that it spoke in
-        self.is_proven = True  # this start of it has not yet shown that `match` outlived the last one, if False
+        self.store_id: bytes | None = None  # the log store that `match` refers to; None before the first reply
+        self.boot_nonce: bytes | None = None  # from its latest reply
+        self.is_proven = True  # False after a restart, until the follower confirms that it still has `match`
         self.match = 0
-        self.counted = 0  # what of that it has acknowledged while it was not held: this alone would outlive the leader
+        # the part of `match` that counts towards commits: acknowledged with a complete state (see `Appended`)
+        self.counted = 0
         self.next_index = next_index
         self.state = ProgressState.PROBE
         self.window = window
-        self.heard_at = now  # a new peer has one election timeout to say something
+        self.heard_at = now  # a new peer has one election timeout to reply
         self.probe_sent = False
         self.commit_sent = 0
-        self.awaited = 0  # somebody there waits until this entry is applied
+        self.awaited = 0  # a client of the follower waits for this index to be applied
         self.transfer: SnapshotTransfer | None = None
 
     def probe(self) -> None:
-        """Forget what is in flight and ask where the logs agree."""
+        """Enter the PROBE state: discard the in-flight window and search for the follower's match index."""
         self.state = ProgressState.PROBE
         self.next_index = self.match + 1
         self.probe_sent = False
@@ -117,22 +118,18 @@ class Progress:
         self.transfer = SnapshotTransfer(now)
 
     def start_again(self) -> None:
-        """The follower was started anew: what was in flight is gone, and its log should not be."""
+        """Handle a follower's restart: in-flight messages are lost, and its match index must be confirmed again."""
         self.is_proven = False
         self.probe()
 
     def forget(self) -> None:
-        """The follower's log is another one now: nothing that it acknowledged is there."""
+        """Reset the progress to zero, because the follower's log store was replaced."""
         self.store_id = None
         self.match = self.counted = self.commit_sent = 0
         self.probe()
 
     def acknowledge(self, match: int) -> bool:
-        """Take note of an acknowledgement; acknowledgements may come twice and late.
-
-        Returns:
-            Whether it said something new.
-        """
+        """Record an acknowledgement, which may be late or a duplicate, and return whether `match` advanced."""
         self.window.acknowledge(match)
         self.is_proven = self.is_proven or match >= self.match
         if match <= self.match:
@@ -142,11 +139,11 @@ class Progress:
         return True
 
     def refuse(self, rejected: int, agreement: int) -> bool:
-        """The follower does not have `rejected`; it may agree at `agreement`.
+        """Handle an Append rejected at index `rejected`, with `agreement` as the highest index that may match.
 
         Returns:
-            Whether this was news. Answers to older Appends are not: what is matched stays matched. But a disk may have
-            lost what it had called durable: then a new start is sent it again, and not left behind.
+            False for a stale rejection, which is ignored because `match` normally never decreases. The exception is a
+            restarted follower whose disk lost acknowledged entries: `match` is reset so that they are sent again.
         """
         if not self.is_proven and rejected <= self.match:
             self.match = self.counted = self.commit_sent = 0

@@ -1,7 +1,7 @@
-"""What a leader at rest says: the same words at each heartbeat, until something happens.
+"""The fast path for an idle leader's heartbeats, which reuses prebuilt messages until another input arrives.
 
-An idle mesh does little else. On a processor that sleeps in between, each line of code costs many times what it costs
-under load, so this is kept short: for as long as it lasts, nothing but the clock is looked at.
+An idle mesh does little else. Code runs many times slower on a CPU that has just woken than under load, so this path is
+kept short and checks only timestamps.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from consensus.raft.outputs import Beat
 
 
 class Pulse:
-    """Of a group whose followers all have the whole log, committed and applied; any input but their answers ends it."""
+    """Prebuilt heartbeats for a group whose followers are fully up to date. Any input but their replies discards it."""
 
     def __init__(self, core: Core, leadership: Leadership, read_round: int) -> None:
         self._core = core
         self._leadership = leadership
         self._telling = self._beat_of(UNASKED)
         self._asking = self._beat_of(read_round)
-        self._heard_at = 0.0  # since when no follower has been silent, as of the last look
+        self._heard_at = 0.0  # the oldest of the followers' last reply times, as last computed
 
     def _beat_of(self, read_round: int) -> Beat:
         core = self._core
@@ -31,7 +31,10 @@ class Pulse:
         return self._leadership.heartbeat_at
 
     def beat(self, now: float) -> Beat | None:
-        """What a tick would say now; None when some have to be asked and others not, one is lost, or nothing is due."""
+        """Return the heartbeat to send to all followers now, or None to fall back to a full `tick`.
+
+        The result is None if no heartbeat is due, a follower has timed out, or only some followers need to reply.
+        """
         core, leadership = self._core, self._leadership
         if now < leadership.heartbeat_at:
             return None

@@ -1,8 +1,7 @@
-"""The arithmetic of majorities, single and joint; pure functions over a configuration.
+"""Pure functions that compute quorums for simple and joint configurations.
 
-In a joint configuration every decision needs a majority of each half (thesis §4.3). An empty half asks
-for nothing. Who is not a voter is never looked at: an acknowledgement or vote of a learner or of a removed replica
-cannot count, because nothing here asks for it.
+In a joint configuration every decision needs a majority of each half (thesis §4.3). An empty half is always satisfied.
+Only voters are consulted, so a learner's or removed replica's acknowledgement or vote never counts.
 
 Source: etcd-io/raft `quorum/`, for the three outcomes of a vote.
 """
@@ -20,22 +19,22 @@ from mesh.names import NodeId
 class VoteResult(Enum):
     PENDING = "pending"
     WON = "won"
-    LOST = "lost"  # too many refused for a majority still to be had
+    LOST = "lost"  # so many rejections that a majority is impossible
 
 
 def committed_index(configuration: Configuration, match: Callable[[NodeId], int]) -> int:
-    """The largest index that a quorum has; 0 without any voter."""
+    """Return the largest index stored by a quorum, or 0 if there are no voters."""
     value = _joint_value(configuration, match)
     return 0 if value == inf else int(value)
 
 
 def quorum_time(configuration: Configuration, heard_at: Callable[[NodeId], float]) -> float:
-    """The latest time since which a quorum has been heard; `inf` without any voter."""
+    """Return the latest time t such that a quorum was heard from at or after t, or `inf` if there are no voters."""
     return _joint_value(configuration, heard_at)
 
 
 def vote_result(configuration: Configuration, votes: Mapping[NodeId, bool]) -> VoteResult:
-    """How an election stands: won in both halves, lost in either, or still open."""
+    """Tally an election. In a joint configuration it must be won in both halves, and is lost if lost in either."""
     results = {_majority_vote(half, votes) for half in (configuration.voters, configuration.voters_outgoing)}
     if VoteResult.LOST in results:
         return VoteResult.LOST
@@ -43,7 +42,7 @@ def vote_result(configuration: Configuration, votes: Mapping[NodeId, bool]) -> V
 
 
 def is_quorum(configuration: Configuration, nodes: Collection[NodeId]) -> bool:
-    """Whether these nodes can decide."""
+    """Return whether `nodes` include a majority of the voters (of both halves, if the configuration is joint)."""
     return vote_result(configuration, dict.fromkeys(nodes, True)) is VoteResult.WON
 
 

@@ -1,9 +1,9 @@
-"""One replica of one Raft group, as its driver sees it: inputs, one way out, a status.
+"""The driver's interface to one replica of one Raft group: inputs, output and status.
 
-A machine (see `mesh.machine`): no I/O, no clock, no randomness of its own. Each input takes `now`, in seconds on one
+The replica is a state machine with no I/O, clock or randomness of its own. Each input takes `now`, in seconds on one
 monotonic clock.
 
-Source: thesis §3; the two ways out, `send` and `send_after_persist`, as in etcd-io/raft `msgs`, `msgsAfterAppend`.
+Source: thesis §3; `send` and `send_after_persist` correspond to `msgs` and `msgsAfterAppend` in etcd-io/raft.
 """
 
 from __future__ import annotations
@@ -45,26 +45,26 @@ from mesh.machine import ASLEEP
 from mesh.names import NodeId
 
 ROUND_TRIPS_PER_ELECTION = 10
-"""The shortest election timeout is at least so many measured round trips: a vote takes two, and pings jitter."""
+"""The minimum election timeout, in measured round trips. An election takes two, and the rest allows for jitter."""
 
 
 class Raft:
-    """A replica, made from what its disk has.
+    """One Raft replica, constructed from its persisted state.
 
     Args:
-        config: The constants.
-        me: This replica's node, store and start.
-        group: Which group it is a replica of.
-        epoch: The mesh's; messages of an older one are refused.
-        hard_state: As last persisted; `HardState(0, None)` for a new one.
-        snapshot: The newest durable one. For a new group: index 0, term 0 and the group's first configuration; for a
-            replica that shall be told everything: an empty configuration.
-        entries, base_term: The recovered log; and the term of the entry before it, if that is still known.
-        applied: How far the state machine got.
-        rng: For election timeouts.
-        now: The time.
-        may_vote: False if the store is new and the ledger has not re-admitted it; see `allow_votes`.
-        reached: Added to whenever a limit holds something back, by its setting; it may outlive this replica.
+        config: Timeouts and limits.
+        me: This replica's node, log store and boot.
+        group: The Raft group's id.
+        epoch: The mesh's recovery epoch. Messages from an older epoch are rejected.
+        hard_state: As last persisted; `HardState(0, None)` for a new replica.
+        snapshot: The newest durable snapshot. For a new group: index 0, term 0 and the initial configuration. For a
+            replica that joins an existing group: an empty configuration.
+        entries, base_term: The recovered log, and the term of the entry before it if that is still known.
+        applied: The state machine's applied index.
+        rng: Randomizes election timeouts.
+        now: The current monotonic time.
+        may_vote: False if the log store is new and the cluster state has not re-admitted it; see `allow_votes`.
+        reached: Counts how often each limit is hit, by setting name. It may outlive this replica.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Raft:
         self.sleep = Sleep(self._core, self._roles)
         self._compact_to = 0
         self._pulse: Pulse | None = None
-        self._is_flushed = False  # whether the leader has said what follows from all inputs so far
+        self._is_flushed = False  # whether the leader has queued all messages that result from the inputs so far
 
     # --- time -------------------------------------------------------------------------------------------------
 
@@ -108,8 +108,8 @@ class Raft:
 
     @property
     def can_apply(self) -> bool:
-        """Whether the next output has entries to apply, unless it has some to write."""
-        log = self._core.log  # asked all the time, so without a call of `ready`
+        """Whether committed entries are ready to apply. The next output has them, unless it starts a disk write."""
+        log = self._core.log  # hot path: `log.ready` is inlined
         is_ready = log.handed < log.commit and log.handed < log.stable
         return is_ready and self._receiver.installing is None and not self._core.is_held
 
@@ -122,10 +122,10 @@ class Raft:
                 self._pulse = Pulse(self._core, leadership, self._reads.round)
 
     def beat(self, now: float) -> Beat | None:
-        """A `tick` and a `take_output` in one, for a leader at rest: what to send, if that is all there is to do now.
+        """Return an idle leader's due heartbeat, as a fast path for `tick` followed by `take_output`.
 
         Returns:
-            None when it is not: then nothing has happened, and `tick` does all.
+            None if the fast path does not apply. Nothing has changed then, and the driver must call `tick`.
         """
         return None if self._pulse is None else self._pulse.beat(now)
 
@@ -138,11 +138,11 @@ class Raft:
     # --- requests ---------------------------------------------------------------------------------------------
 
     def propose(self, now: float, payloads: Sequence[bytes]) -> tuple[int, int] | Refusal:
-        """Append these as consecutive NORMAL entries.
+        """Append the payloads to the leader's log as consecutive NORMAL entries.
 
         Returns:
-            (index of the first, term). They are committed when an entry of that index *and* term is; if another
-            stands there, they are lost. Or why not.
+            (first index, term), or a refusal. A proposal succeeds when an entry with its index *and* term commits,
+            and is lost if an entry of another term commits at that index.
         """
         self._at(now)
         if self._roles.leadership is None:
@@ -150,10 +150,10 @@ class Raft:
         return self._roles.leadership.propose(payloads)
 
     def change_membership(self, now: float, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> int | Refusal:
-        """Make these the group's voters and learners. A new voter has to be a learner that caught up.
+        """Change the group's voters and learners. A new voter must be a learner that has caught up.
 
         Returns:
-            The index of the (joint) configuration's entry; the second entry follows by itself. Or why not.
+            The index of the configuration entry, or a refusal. A joint configuration is left automatically.
         """
         self._at(now)
         if self._roles.leadership is None:
@@ -163,7 +163,7 @@ class Raft:
         return index
 
     def transfer(self, now: float) -> NodeId | Refusal:
-        """Hand leadership over; returns to whom, and `TransferEnded` says how it went."""
+        """Start a leadership transfer and return its target. A `TransferEnded` event reports the result."""
         self._at(now)
         if self._roles.leadership is None:
             return self._not_leader()
@@ -175,7 +175,7 @@ class Raft:
         self._reads.ask(token)
 
     def step_down(self, now: float, why: str) -> None:
-        """Stop leading (a slow loop, a full disk), in favour of the voter that will win."""
+        """Give up leadership, for example on overload or a full disk, and ask an up-to-date voter to campaign."""
         self._at(now)
         if self._roles.leadership is not None:
             self._roles.end_leadership(why)
@@ -183,24 +183,16 @@ class Raft:
     def _not_leader(self) -> NotLeader:
         return NotLeader(self._core.leader, "this node is not the leader")
 
-    # --- what the driver tells --------------------------------------------------------------------------------
+    # --- notifications from the driver --------------------------------------------------------------------------
 
     def persisted(self, now: float, ticket: PersistTicket) -> bool:
-        """This write, the one that was handed out last, is durable.
-
-        Returns:
-            Whether there may be something to take now.
-        """
+        """Record that the outstanding disk write is durable, and return whether there may be new output."""
         self._at(now)
         self._writes.finish(ticket)
         return self._roles.written()
 
     def applied_to(self, now: float, index: int) -> bool:
-        """The state machine has applied the entries up to this index.
-
-        Returns:
-            Whether there may be something to take now.
-        """
+        """Record that the state machine has applied up to `index`, and return whether there may be new output."""
         self._at(now)
         self._core.log.applied_to(index)
         is_news = self._reads.applied_to(self._core.log.applied)
@@ -210,7 +202,7 @@ class Raft:
         return is_news
 
     def snapshot_meta(self, index: int) -> SnapshotMeta:
-        """What a snapshot of the state machine at this applied index has to carry."""
+        """Return the metadata for a snapshot taken at `index`, which must be applied."""
         log = self._core.log
         term = log.term_at(index)
         assert term is not None and index <= log.applied, f"no snapshot can be taken at {index}"
@@ -219,11 +211,11 @@ class Raft:
     def snapshot_taken(
         self, now: float, meta: SnapshotMeta, *, keep_entries: int | None = None, held_back: float = inf
     ) -> None:
-        """A snapshot made here is durable: older entries may go, but for a tail (`Output.compact_to`).
+        """Compact the log after a local snapshot became durable. `Output.compact_to` reports what may be deleted.
 
         Args:
-            keep_entries: The tail; None: `RaftConfig.log_keep_entries`.
-            held_back: All that follows on this entry stays, too.
+            keep_entries: Entries to keep for slow followers; None means `RaftConfig.log_keep_entries`.
+            held_back: Also keep all entries after this index.
         """
         self._at(now)
         config = self._core.config
@@ -238,13 +230,13 @@ class Raft:
     def snapshot_chunk(
         self, now: float, to: NodeId, meta: SnapshotMeta, offset: int, payload: bytes, *, done: bool
     ) -> None:
-        """Answers `NeedSnapshot`, before anything else is told to this replica."""
+        """Supply the snapshot chunk requested by `NeedSnapshot`. Call this before any other input."""
         self._at(now)
         assert self._roles.leadership is not None, "only a leader needs bytes for others"
         self._roles.leadership.give_chunk(to, SnapshotChunk(meta, offset, payload, done))
 
     def snapshot_installed(self, now: float, meta: SnapshotMeta) -> None:
-        """The snapshot of `Output.install` is durable and the state machine is restored from it."""
+        """Record that the snapshot of `Output.install` is durable and the state machine is restored from it."""
         self._at(now)
         assert self._receiver.installing == meta, "another snapshot was to be installed"
         self._receiver.finish()
@@ -257,7 +249,7 @@ class Raft:
             core.acknowledge(core.leader, meta.index)
 
     def snapshot_failed(self, now: float, meta: SnapshotMeta) -> None:
-        """Its bytes were damaged: the leader begins anew; the log is untouched."""
+        """Discard a corrupt incoming snapshot and ask the leader to resend it. The log is unchanged."""
         self._at(now)
         assert self._receiver.installing == meta, "another snapshot was to be installed"
         self._receiver.finish()
@@ -265,20 +257,21 @@ class Raft:
             self._core.send(self._core.leader, SnapshotReply(meta.index, 0))
 
     def disk_failed(self, now: float) -> None:
-        """A durable write failed: nothing may be said any more that rests on this disk."""
+        """Step down after a failed disk write, and stop sending any message that depends on durability."""
         self.step_down(now, "a durable write failed")
         self._writes.fail()
 
     def tell_soon(self, node_id: NodeId | None) -> None:
-        """See `Replication.hurry`."""
+        """Stop delaying replication to a node where a client is waiting. See `Replication.hurry`."""
         self._is_flushed = False
         if self._roles.leadership is not None:
             self._roles.leadership.replication.hurry(node_id)
 
     def peer_link_closed(self, now: float, node_id: NodeId) -> None:
-        """The link to this node was closed by the kernel of its machine (FIN or RST): the process is gone.
+        """Handle a connection closed by the peer's kernel (FIN or RST), which suggests that its process has died.
 
-        That matters of a leader, and of a candidate that has our vote and has not been heard leading yet.
+        A leader probes that follower again. A follower schedules an early election if the peer was its leader or, with
+        no leader known, the candidate that it voted for.
         """
         self._at(now)
         if self._roles.leadership is not None:
@@ -287,7 +280,7 @@ class Raft:
             self._roles.election.leader_link_closed()
 
     def set_known_marks(self, known: Mapping[NodeId, ReplicaMark]) -> None:
-        """The stores and starts that the ledger knows, as of the applied index; replies of others do not count."""
+        """Set each node's registered log store and boot, as of the applied index. Replies from others are ignored."""
         self._pulse = None
         self._is_flushed = False
         self._roles.fences.set_known(known)
@@ -298,33 +291,32 @@ class Raft:
                     peer.forget()
 
     def allow_votes(self, now: float) -> None:
-        """The ledger has re-admitted this replica's store."""
+        """Let this replica vote and campaign, once the cluster state has re-admitted its new log store."""
         self._at(now)
         self._roles.election.may_vote = True
 
     def hold(self, now: float, *, is_held: bool) -> None:
-        """The state machine can apply nothing for now, or again: until then what is committed is kept back, and this
-        replica neither stands nor counts for a commit."""
+        """Pause or resume applying entries. While paused, this replica neither campaigns nor counts towards commits."""
         self._at(now)
         self._core.is_held = is_held
 
     def set_reluctant(self, *, is_reluctant: bool) -> None:
-        """Let other voters campaign first, or end that. A reluctant replica still votes and counts for commits."""
+        """Set whether this replica lets other voters campaign first. It still votes and counts towards commits."""
         self._roles.election.is_reluctant = is_reluctant
 
     def set_round_trip(self, round_trip_s: float) -> None:
-        """The measured round trip to the farthest voter: slow links ask for wider timeouts."""
+        """Scale the election timeouts for slow links, given the measured round trip to the farthest voter."""
         wanted = ROUND_TRIPS_PER_ELECTION * round_trip_s / self._core.config.election_min_s
         self._core.set_pace(max(1.0, wanted))
 
     # --- messages ---------------------------------------------------------------------------------------------
 
     def receive(self, now: float, envelope: Envelope) -> bool:
-        """Take a message; it may be late, doubled, reordered, or from someone who should not speak.
+        """Process a Raft message, which may be late, duplicated, reordered, or from a fenced sender.
 
         Returns:
-            Whether there may be something to take now. The heartbeats of a group at rest leave nothing to do, nor do
-            their answers, if the output was taken after the input before.
+            Whether there may be new output. Idle heartbeats and their replies usually produce none, provided that the
+            output was taken after the previous input.
         """
         pulse = self._pulse
         self._at(now)
@@ -335,13 +327,13 @@ class Raft:
             self._pulse = pulse
         return self._core.is_news
 
-    # --- the way out ------------------------------------------------------------------------------------------
+    # --- output -------------------------------------------------------------------------------------------------
 
     def take_messages(self) -> Sequence[Outgoing]:
-        """What of `Output.send` rests on nothing: to be sent before the rest is even looked at.
+        """Take the messages of `Output.send` early, so that they can be sent before the other output is processed.
 
-        There is none while something committed is not applied here: it would tell others how far the log is committed,
-        and a leader that reads by its lease has to be there before them.
+        Returns none while committed entries are unapplied. Messages reveal the commit index, and a leader that serves
+        lease reads must apply those entries before any follower does.
         """
         core = self._core
         if core.log.applied < core.log.commit:
@@ -353,14 +345,14 @@ class Raft:
         return said
 
     def take_committed(self) -> tuple[LogEntry, ...]:
-        """`Output.committed` ahead of the rest, for who has somebody waiting for it; () if anything has to be first."""
+        """Take `Output.committed` early, to reduce client latency. Return () if other output must come first."""
         core, writes = self._core, self._writes
         if core.events or core.is_held or writes.failed or (writes.since is None and core.log.is_dirty):
             return ()
         return core.log.take_committed() if self._receiver.installing is None else ()
 
     def take_write(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:
-        """A follower's `Output.persist` and `send_after_persist` ahead of the rest, unless anything has to be first."""
+        """Take a follower's `Output.persist` and `send_after_persist` early, unless other output must come first."""
         is_first = not (self._core.events or self._core.to_send) and self._roles.leadership is None
         return self._writes.take() if is_first else (None, ())
 
@@ -370,7 +362,11 @@ class Raft:
             self._is_flushed = True
 
     def take_output(self) -> Output:
-        """What is committed is kept back behind a write, and due at once: first the disk, and what waits for it."""
+        """Return and clear all pending work for the driver.
+
+        If the output starts a disk write, committed entries are left for the next call, which is due immediately.
+        Applying them therefore does not delay the write.
+        """
         core = self._core
         self._flush()
         persist, after = self._writes.take()
@@ -392,12 +388,12 @@ class Raft:
             events=tuple(core.events),
         )
         for drained in (core.to_send, core.answers, core.needs, core.chunks, core.events):
-            if drained:  # one of them, mostly
+            if drained:  # usually only one is non-empty
                 drained.clear()
         self._compact_to = 0
         return output
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- status -------------------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -413,7 +409,7 @@ class Raft:
 
     @property
     def newest_until(self) -> float:
-        """Until then the state here has all that was ever acknowledged anywhere; -inf: to have that, one has to ask."""
+        """The time until which this leader's lease allows linearizable local reads; -inf if `read_index` is needed."""
         leadership, log = self._roles.leadership, self._core.log
         if leadership is None or not leadership.ready or leadership.transfer.gives_leave or log.applied < log.commit:
             return -inf
@@ -421,12 +417,12 @@ class Raft:
 
     @property
     def configuration(self) -> Configuration:
-        """The newest one in the log, committed or not."""
+        """The newest configuration in the log, committed or not."""
         return self._core.members.current
 
     @property
     def is_let_go(self) -> bool:
-        """Whether this replica took part, and the newest configuration in its log ends that."""
+        """Whether this replica is being removed: it is in the committed configuration, but the newest drops it."""
         core = self._core
         return not core.members.current.keeps(core.me) and core.members.committed().includes(core.me)
 

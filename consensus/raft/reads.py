@@ -1,15 +1,14 @@
-"""Linearizable reads: one round of heartbeats proves for all that wait that the leader still leads (thesis §6.4).
+"""Linearizable reads with ReadIndex: one round of heartbeats confirms leadership for all waiting reads (thesis §6.4).
 
-A read asks for an index that is at least as new as any write finished before it. The leader takes its commit index,
-then shows by a heartbeat round, begun after the read came, that no other leader can have committed more.
-A round proves more than its own moment: whoever answers it promises to help nobody else for a while (`election`). Until
-then the leader has a *lease*: its own state has all that was ever acknowledged (§6.4.1, and docs/design/consensus.md).
-Who forwards a read says with it that he takes us for the leader: where the two are a quorum, as in a group of three,
-that read needs no round.
+A read needs an index that covers every write completed before it. The leader notes its commit index, then confirms with
+a heartbeat round, started after the read arrived, that no other leader can have committed more.
 
-Rounds have their own numbers, which only grow; a caller's token or a forwarder's number is never compared with what
-followers acknowledge. Else a late acknowledgement of an earlier question would answer a repeated one (etcd-io/raft PR
-397).
+A follower that acks a round also promises not to vote for a short time (see `consensus.raft.election`). This gives the
+leader a *lease*, during which it serves reads locally (§6.4.1, and docs/design/consensus.md). A follower that forwards
+a read thereby confirms the leader too. If the two form a quorum, as in a group of three, that read needs no round.
+
+Rounds have their own increasing numbers; acks are never matched against a caller's token or a follower's request id.
+Otherwise a late ack for an earlier request could confirm a retried one (etcd-io/raft PR 397).
 """
 
 from __future__ import annotations
@@ -24,35 +23,35 @@ from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
 REFUSED = -1
-"""The index of a `ReadReply` that says no."""
+"""The value of `ReadReply.index` that means that the read was refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """Who asked: this replica's own caller by token, or another replica by its number."""
+    """A read pending at the leader: a local caller's token, or another replica and its request id."""
 
     token: int
     asker: ReplicaMark | None
-    is_proved: bool = False  # by its asker's own word
+    is_proved: bool = False  # the requester and the leader form a quorum, so no round is needed
 
 
 class Reads:
-    """All reads at one replica: those that the leader has to prove, and those that wait here for an answer."""
+    """One replica's pending linearizable reads, waiting for a quorum, the leader's reply, or the local apply."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        # Leading:
+        # Leader only:
         self._waiting: list[_Read] = []  # for the next round
         self._in_round: list[_Read] = []
         self._round_index = 0
         self.round = 0
         self._round_at = -inf
         self._acknowledged: dict[NodeId, int] = {}
-        self._promised: dict[NodeId, float] = {}  # when the newest round began that each has answered
-        self._lease: tuple[Configuration, float] | None = None  # what follows from that, and under whom
-        # Anywhere:
-        # A replica that left the group and came back within one start is another `Reads`: it must not take a late
-        # answer to its predecessor's question for its own.
+        self._promised: dict[NodeId, float] = {}  # start time of the newest round that each replica acked
+        self._lease: tuple[Configuration, float] | None = None  # cached lease expiry, and the configuration used for it
+        # Any role:
+        # Request ids start at random. A replica that rejoins the group within one boot gets a new `Reads`, which must
+        # not accept late replies meant for the old one.
         self._number = core.rng.getrandbits(48)
         self._forwarded: dict[int, tuple[int, float]] = {}  # number → token, deadline
         self._to_apply: list[tuple[int, int]] = []  # index, token
@@ -65,18 +64,18 @@ class Reads:
 
     @property
     def is_proving(self) -> bool:
-        """Whether a round is under way, so that every answer counts."""
+        """Whether a read round is in progress, so that heartbeats must request replies."""
         return bool(self._in_round)
 
     @property
     def has_next(self) -> bool:
-        """Whether a round has to begin: the one before it is over."""
+        """Whether a new read round is due: reads are waiting and no round is in progress."""
         return bool(self._waiting) and not self._in_round
 
-    # --- asking -----------------------------------------------------------------------------------------------
+    # --- requests -----------------------------------------------------------------------------------------------
 
     def ask(self, token: int) -> None:
-        """A caller here wants to read; answered by `ReadReady` or `ReadRefused` in some later output."""
+        """Start a linearizable read for a local caller. A later output has its `ReadReady` or `ReadRefused`."""
         core = self._core
         if len(self) >= core.config.reads_max:
             self._refuse(token, "too many reads are waiting")
@@ -90,10 +89,10 @@ class Reads:
             core.send(core.leader, ReadRequest(self._number))
 
     def receive_request(self, asker: ReplicaMark, request: ReadRequest, *, is_vote: bool) -> None:
-        """Another replica forwards a read.
+        """Handle a ReadIndex request forwarded by another replica.
 
         Args:
-            is_vote: It remembers what it promised, so that its word counts beside others'.
+            is_vote: The requester has its registered log store, so its request counts towards confirming leadership.
         """
         core = self._core
         if not core.is_leader or len(self) >= core.config.reads_max:
@@ -103,7 +102,7 @@ class Reads:
             self._waiting.append(_Read(request.number, asker, is_proved))
 
     def receive_reply(self, reply: ReadReply) -> None:
-        """The leader's answer; one for an earlier start of this node is for nobody."""
+        """Handle the leader's ReadIndex reply, ignoring one that is meant for an earlier boot of this node."""
         if reply.boot_nonce != self._core.mark.boot_nonce or reply.number not in self._forwarded:
             return
         token, _ = self._forwarded.pop(reply.number)
@@ -115,10 +114,10 @@ class Reads:
     # --- leading ----------------------------------------------------------------------------------------------
 
     def start_round(self, *, ready: bool) -> bool:
-        """Begin a round for all that wait, if none is under way and this term's no-op is committed.
+        """Start a heartbeat round for all waiting reads, if none is in progress and this term's no-op is committed.
 
         Returns:
-            Whether heartbeats with the new number have to go out.
+            Whether the caller must broadcast heartbeats with the new round number.
         """
         if not ready or not self._waiting:
             return False
@@ -142,9 +141,9 @@ class Reads:
                 self._waiting.append(read)
 
     def acknowledge(self, sender: NodeId, round_number: int) -> None:
-        """A follower heard this round, hence it still took us for the leader after the round's reads had come."""
+        """Record a follower's ack of a read round, which confirms leadership after that round's reads arrived."""
         if round_number > self.round:
-            return  # of an earlier leadership's making or a broken peer's: nobody asked
+            return  # this round was never started: from an earlier leadership or a buggy peer
         if round_number > self._acknowledged.get(sender, 0):
             self._acknowledged[sender] = round_number
             if round_number == self.round:
@@ -153,8 +152,7 @@ class Reads:
             self.check_round()
 
     def check_round(self) -> None:
-        """Finish the round if a quorum has heard it. Also called when the configuration changes, which may make the
-        answers that are there enough."""
+        """Complete the read round if a quorum has acked it. Also called when a new configuration changes the quorum."""
         if not self._in_round:
             return
         heard = [node_id for node_id, number in self._acknowledged.items() if number >= self.round]
@@ -165,9 +163,9 @@ class Reads:
             self._answer(read, self._round_index)
 
     def lease_until(self) -> float:
-        """Until then no quorum can have elected anybody else; -inf: none has promised anything.
+        """Return the read lease's expiry, before which no other leader can be elected, or -inf without a lease.
 
-        By the configuration that acts now: what those have promised who decided before it counts for nothing.
+        Only acks from voters of the current configuration count.
         """
         members = self._core.members.current
         if self._lease is None or self._lease[0] is not members:
@@ -176,7 +174,7 @@ class Reads:
         return self._lease[1]
 
     def stop_leading(self) -> None:
-        """Nothing can be proved any more. Round numbers go on: none is used twice in this replica's life."""
+        """Refuse all unconfirmed reads and drop the lease. The round counter is kept, so that no number is reused."""
         for read in [*self._in_round, *self._waiting]:
             self._answer(read, REFUSED)
         self._in_round = []
@@ -188,7 +186,7 @@ class Reads:
         self._round_at = -inf
 
     def leader_changed(self) -> None:
-        """Whoever was asked may never answer."""
+        """Refuse the reads forwarded to the previous leader, which may never reply."""
         for token, _ in self._forwarded.values():
             self._refuse(token, "the leader changed")
         self._forwarded = {}
@@ -196,7 +194,7 @@ class Reads:
     # --- answering --------------------------------------------------------------------------------------------
 
     def applied_to(self, index: int) -> bool:
-        """The state machine here got this far; returns whether that answers any."""
+        """Complete the reads that waited for entries up to `index` to be applied, and return whether there were any."""
         if not self._to_apply:
             return False
         ready = [(at, token) for at, token in self._to_apply if at <= index]

@@ -1,10 +1,10 @@
-"""The leader's side of the log: what each follower gets, what they acknowledged, what is committed.
+"""The leader's side of log replication: sending entries, tracking acknowledgements and advancing the commit index.
 
-Nothing is sent when something is proposed. `flush`, called when the output is taken, gives each follower what it
-lacks and its window allows; so all that was proposed between two outputs travels together.
+A proposal sends nothing by itself. `flush`, called when the output is taken, sends each follower the entries that it
+lacks, within its window. All proposals between two outputs are therefore batched.
 
-Source: thesis §3.5, §3.6.2, §10.2.1 (the leader sends while its own disk still writes); etcd-io/raft for the probing
-and the window.
+Source: thesis §3.5, §3.6.2, §10.2.1 (the leader sends in parallel with its own disk write); etcd-io/raft for the
+probing and the window.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.names import NodeId
 
 @dataclass(slots=True)
 class _Batch:
-    """Entries on their way; whoever lacks the same is sent the same."""
+    """One Append message, shared by all followers that need the same entries."""
 
     first_index: int
     last_index: int
@@ -32,29 +32,30 @@ class _Batch:
 
 
 class Replication:
-    """Exists from election to step-down; so does everything the leader believes about its followers."""
+    """The leader's log replication state for all followers. It exists from election to step-down."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self.peers: dict[NodeId, Progress] = {}
         self.uncommitted_bytes = core.log.size_bytes(core.log.commit + 1, core.log.last_index)
-        self.tell_at = ASLEEP  # when those hear what is new who were neither sent it nor told that it is committed
-        self._tell_by = ASLEEP  # how long that may be put off
-        self._waiting_since = ASLEEP  # when it was set
-        self._commit_then = 0  # at that time
+        self.tell_at = ASLEEP  # when deferred entries and commit indexes are sent
+        self._tell_by = ASLEEP  # the latest time to which `tell_at` may be postponed
+        self._waiting_since = ASLEEP  # when the deferral began
+        self._commit_then = 0  # the commit index at that time
         self._flushed_to = core.log.last_index
-        self._observers: dict[NodeId, int] = {}  # the last entry that each waits for, at some follower
+        self._observers: dict[NodeId, int] = {}  # the last index that each non-member waits to pull from a follower
         self._thrift = Thrift(core)
         self._rhythm = Rhythm(core.config.steady_wait_s)
-        self._batch: _Batch | None = None  # the last one of this flush
+        self._batch: _Batch | None = None  # the most recent batch of this flush
         self.woken_at = -inf
-        """Nobody was asked while the group slept: from then on a quorum has a whole timeout to answer."""
+        """When the group last left quiescence. CheckQuorum allows a full election timeout from this time."""
         self.sync_peers()
 
     def sync_peers(self) -> None:
-        """Follow the acting configuration: unknown followers begin with a probe at the log's end.
+        """Match the set of followers to the current configuration. New followers are probed at the end of the log.
 
-        Who is dropped is told so, as far as its window allows: it has to copy from now on, and would wait for us first.
+        A removed follower is sent its removal entry if its window allows. It must pull the log itself from then on, and
+        would otherwise keep waiting for the leader.
         """
         core = self._core
         wanted = [node_id for node_id in core.members.everyone if node_id != core.me]
@@ -73,7 +74,7 @@ class Replication:
     # --- sending ----------------------------------------------------------------------------------------------
 
     def flush(self, read_round: int) -> bool:
-        """Send what each follower lacks, as far as its window allows. Returns whether any waits for a snapshot."""
+        """Send each follower its missing entries, within its window. Return whether any follower needs a snapshot."""
         log = self._core.log
         if self._flushed_to <= log.commit and self._flushed_to < log.last_index:
             self._put_off_telling(log.commit)  # new entries, and those before them were committed in time
@@ -122,7 +123,7 @@ class Replication:
             self._waiting_since, self._commit_then = self._core.now, self._core.log.commit
 
     def _wait_for_next(self, wait_s: float) -> None:
-        """A commit of a slow and steady stream: the next entries will tell it, and nobody is woken in between."""
+        """During a slow, steady stream, delay sending the commit index so that the next Append can carry it."""
         core = self._core
         is_idle = core.log.commit == core.log.last_index and not self._observers
         if wait_s > core.config.commit_wait_s and is_idle and self.peers:
@@ -131,15 +132,15 @@ class Replication:
             self.tell_at = min(core.now + wait_s, self._tell_by)
 
     def _wait_no_longer(self) -> None:
-        """No longer than after a single entry: those who wait may be needed now."""
+        """Cut the delay of deferred sends to `commit_wait_s`, because the lagging followers may be needed now."""
         if self.tell_at < ASLEEP:
             self.tell_at = min(self.tell_at, self._core.now + self._core.config.commit_wait_s)
 
     def _put_off_telling(self, commit_before: int) -> None:
-        """Something follows on a commit while the others wait: those who are fed at once do, and more will come.
+        """Postpone deferred sends again while commits arrive quickly, because the fastest followers suffice.
 
-        Not if an observer's last entry was committed before: it has proposed none since, and stands still until it has
-        that one, from a follower that may be any.
+        Do not postpone if an observer (a non-member that proposes) waits for an entry that was already committed. It is
+        blocked until it pulls that entry, and it may pull from any follower.
         """
         core = self._core
         is_brisk = core.now < self.tell_at < ASLEEP and commit_before > self._commit_then
@@ -147,11 +148,11 @@ class Replication:
             self.tell_at = min(core.now + core.config.commit_wait_s, self._tell_by)
 
     def _untold(self, peer: Progress) -> int:
-        """How many entries this follower has, and does not know that it may apply them."""
+        """Return how many of the follower's entries are committed but not yet announced to it as committed."""
         return min(self._core.log.commit, peer.match) - peer.commit_sent
 
     def _send_append(self, peer: Progress) -> bool:
-        """One batch from the follower's next index on; empty if it has all. False: it needs a snapshot."""
+        """Send one Append from the follower's next index, possibly empty. Return False if it needs a snapshot."""
         core = self._core
         batch = self._batch
         if batch is None or batch.first_index != peer.next_index:
@@ -168,7 +169,7 @@ class Replication:
         return True
 
     def _batch_from(self, first_index: int) -> _Batch | None:
-        """None: what would stand before it is compacted."""
+        """Build an Append that starts at `first_index`, or return None if the log is compacted there."""
         core = self._core
         previous = first_index - 1
         previous_term = core.log.term_at(previous)
@@ -184,19 +185,19 @@ class Replication:
         return _Batch(first_index, previous + len(entries), size_bytes, core.envelope(append))
 
     def broadcast_heartbeat(self, read_round: int, *, asks: bool) -> None:
-        """To everyone, learners and those waiting for a snapshot included; `asks`: all have to answer."""
+        """Send a heartbeat to all followers, even learners and snapshot recipients. With `asks`, all must reply."""
         self._thrift.start_race()
         for peer in self.peers.values():
             self._send_heartbeat(peer, read_round, asks=asks)
 
     def _send_heartbeat(self, peer: Progress, read_round: int, *, asks: bool) -> None:
-        """The commit index in it is one that this follower has acknowledged, so it needs no check of the log."""
+        """Send a heartbeat with the commit index capped at the follower's match index, so no log check is needed."""
         commit = min(self._core.log.commit, peer.match)
         peer.commit_sent = max(peer.commit_sent, commit)
         self._core.send(peer.node_id, Heartbeat(commit, read_round if asks or self._is_due(peer) else UNASKED))
 
     def _is_due(self, peer: Progress) -> bool:
-        """Whether this follower has to answer: it lacks something, or was not heard for a while."""
+        """Return whether to request a heartbeat reply, because the follower is behind or has been silent too long."""
         core = self._core
         return not self._has_all(peer) or core.now - peer.heard_at > core.asked_after_s
 
@@ -204,7 +205,7 @@ class Replication:
         return peer.state is ProgressState.REPLICATE and peer.counted == self._core.log.last_index
 
     def has_enough(self, peer: Progress) -> bool:
-        """Whether an answer of this follower leaves nothing to say before the next entries come, or `tell_at`."""
+        """Return whether the follower needs no further message before the next proposal or the deferred-send timer."""
         untold = self._untold(peer)
         is_awaited = peer.commit_sent < peer.awaited
         is_told = untold <= 0 or (self.tell_at < ASLEEP and not is_awaited)
@@ -215,12 +216,12 @@ class Replication:
 
     @property
     def is_telling(self) -> bool:
-        """Whether it is time to say how far the log is committed."""
+        """Whether deferred entries and commit indexes are now due to be sent."""
         return self.tell_at <= self._core.now
 
     @property
     def is_feeding_all(self) -> bool:
-        """Whether no follower is probed, or sent a snapshot: these are repeated after a while."""
+        """Whether all followers are in the REPLICATE state, so that no probe or snapshot chunk needs a retry."""
         replicate = ProgressState.REPLICATE
         for peer in self.peers.values():  # noqa: SIM110 (asked after each write)
             if peer.state is not replicate:
@@ -228,23 +229,23 @@ class Replication:
         return True
 
     def is_at_rest(self) -> bool:
-        """Whether no follower lacks anything, as far as this leader knows."""
+        """Return whether every follower has acknowledged the whole log."""
         return all(map(self._has_all, self.peers.values()))
 
     def has_told_all(self) -> bool:
-        """Whether every follower knows, too, that all of it is committed."""
+        """Return whether every follower has the whole log and was sent its last index as the commit index."""
         last_index = self._core.log.last_index
         return self.is_at_rest() and all(peer.commit_sent == last_index for peer in self.peers.values())
 
     def last_words(self) -> tuple[float, float]:
-        """When the follower that has been silent for longest was heard, and when the one that spoke last."""
+        """Return the oldest and the newest of the followers' last reply times."""
         heard_at = [peer.heard_at for peer in self.peers.values()]
         return min(heard_at), max(heard_at)
 
-    # --- answers ----------------------------------------------------------------------------------------------
+    # --- replies ------------------------------------------------------------------------------------------------
 
     def hear(self, sender: ReplicaMark) -> Progress:
-        """A reply of this term came from this follower; `Fences` lets no others pass."""
+        """Record a reply from a follower and return its progress, reset if it has restarted or lost its log."""
         peer = self.peers[sender.node_id]
         if peer.store_id not in (None, sender.store_id):
             peer.forget()
@@ -256,10 +257,10 @@ class Replication:
         return peer
 
     def receive_appended(self, peer: Progress, reply: Appended) -> bool:
-        """Returns whether the commit index rose."""
+        """Handle a successful Append reply, and return whether the commit index advanced."""
         log, match = self._core.log, abs(reply.match)
         if match > log.last_index:
-            return False  # not of this leader's log: nothing that it sent could be answered so
+            return False  # beyond this leader's log, so not a reply to anything that it sent
         news = peer.acknowledge(match)
         counts = reply.match > peer.counted
         if counts:
@@ -271,14 +272,17 @@ class Replication:
         return counts and match > log.commit and self.advance_commit()
 
     def _feed_again(self, peer: Progress, *, is_news: bool, is_all: bool) -> None:
-        """One that is probed, or sent a snapshot, has acknowledged something; `is_all`: and never more than that."""
+        """Update a follower in the PROBE or SNAPSHOT state after an ack, resuming replication if possible.
+
+        `is_news`: the ack advanced its match index. `is_all`: the ack equals its match index.
+        """
         if peer.state is ProgressState.PROBE and (is_news or is_all):
             peer.replicate()
         elif peer.state is ProgressState.SNAPSHOT and peer.match + 1 >= self._core.log.first_index:
-            # Whatever snapshot brought it here, it can be fed from the log again.
+            # The log has the entries that it needs next, whichever snapshot it installed.
             peer.replicate()
         elif is_news and peer.transfer is not None and peer.transfer.index <= peer.match:
-            # It has installed that one, and meanwhile the log was compacted beyond it: another one.
+            # The log was compacted past the snapshot that it has just installed, so it needs a newer one.
             peer.need_snapshot(self._core.now)
 
     def receive_refused(self, peer: Progress, reply: AppendRefused) -> None:
@@ -286,14 +290,14 @@ class Replication:
         peer.refuse(reply.rejected, agreement)
 
     def receive_heartbeat_reply(self, peer: Progress) -> None:
-        """It lives: what was sent and not acknowledged may have been lost, or it is held no more: so ask."""
+        """Probe a lagging follower again, because Appends may have been lost or it may have resumed applying."""
         if peer.state is ProgressState.PROBE:
             peer.probe_sent = False
         elif peer.state is ProgressState.REPLICATE and peer.next_index > peer.counted + 1:
             self._ask_where(peer)
 
     def _ask_where(self, peer: Progress) -> None:
-        """An empty Append at the end of what was sent: refused if something before it was lost."""
+        """Send an empty Append after the last entry sent. The follower rejects it if an earlier Append was lost."""
         core = self._core
         previous_term = core.log.term_at(peer.next_index - 1)
         if previous_term is None:
@@ -302,16 +306,17 @@ class Replication:
         core.send(peer.node_id, Append(peer.next_index - 1, previous_term, core.log.commit, ()))
 
     def link_closed(self, node_id: NodeId) -> None:
-        """What was on its way to this follower is probably lost."""
+        """Return a disconnected follower to the PROBE state, because its in-flight Appends are probably lost."""
         peer = self.peers.get(node_id)
         if peer is not None and peer.state is ProgressState.REPLICATE:
             peer.probe()
             self._thrift.start_race()
 
     def hurry(self, node_id: NodeId | None) -> None:
-        """Somebody at this follower waits to see there what is in the log by now: it is sent and told it at once.
+        """Send the current entries and their commit index to a follower without delay, because a client waits there.
 
-        For an observer that proposes see `_put_off_telling`. None: one reads, and nobody is put off any further.
+        If `node_id` is an observer (a non-member that proposes), see `_put_off_telling`. None means that an observer is
+        reading, so deferred sends are not postponed any further.
         """
         if node_id is None:
             self._rhythm.forget()
@@ -326,15 +331,14 @@ class Replication:
     # --- commit -----------------------------------------------------------------------------------------------
 
     def match_of(self, node_id: NodeId) -> int:
-        """How far this replica's log is durably ours. The leader's own counts like any other's: when its disk has
-        it, and no sooner."""
+        """Return a replica's match index for commit purposes. The leader's own entries count only once durable."""
         if node_id == self._core.me:
             return self._core.log.stable
         peer = self.peers.get(node_id)
         return peer.counted if peer else 0
 
     def advance_commit(self) -> bool:
-        """Commit what a quorum has, if it is of this term; all before it is then committed, too."""
+        """Commit the highest index stored by a quorum if it is from this term, and return whether commit advanced."""
         core = self._core
         index = quorum.committed_index(core.members.current, self.match_of)
         before = core.log.commit
@@ -346,7 +350,7 @@ class Replication:
         self._wait_for_next(self._rhythm.note_commit(core.now))
         return True
 
-    # --- who lives --------------------------------------------------------------------------------------------
+    # --- liveness -----------------------------------------------------------------------------------------------
 
     def heard_at(self, node_id: NodeId) -> float:
         if node_id == self._core.me:
@@ -358,18 +362,23 @@ class Replication:
         return self.heard_at(node_id) > self._core.now - self._core.silence_s_max
 
     def answers(self, node_id: NodeId) -> bool:
-        """Whether it is alive, and by an answer to this very leadership: `is_alive` gives everybody a first timeout
-        of credit, which is too little to build a smaller group on."""
+        """Return whether the replica is alive and has replied to this leader in this term.
+
+        `is_alive` assumes that every follower is alive for the first timeout, which is too weak for shrinking a group.
+        """
         peer = self.peers.get(node_id)
         return node_id == self._core.me or (peer is not None and peer.boot_nonce is not None and self.is_alive(node_id))
 
     def has_live_quorum(self) -> bool:
-        """CheckQuorum: whether both majorities were heard within an election timeout (thesis §6.2)."""
+        """Return whether a quorum has replied within an election timeout (CheckQuorum, thesis §6.2)."""
         since = quorum.quorum_time(self._core.members.current, self.heard_at)
         return max(since, self.woken_at) > self._core.now - self._core.silence_s_max
 
     def may_sleep(self) -> bool:
-        """Whether those who live are a quorum, have all, and know that it is committed. Who returns will say so."""
+        """Return whether the group may quiesce: the live replicas form a quorum and are all fully up to date.
+
+        Unreachable followers are ignored, because they announce themselves when they return.
+        """
         core = self._core
         living = [peer for peer in self.peers.values() if self.answers(peer.node_id)]
         has_quorum = quorum.is_quorum(core.members.current, [core.me, *(peer.node_id for peer in living)])
@@ -381,7 +390,7 @@ class Replication:
         return peer.state is ProgressState.REPLICATE and is_near and peer.counted == peer.match
 
     def best_successor(self) -> NodeId | None:
-        """A living voter that has the whole log, for an election that it will win."""
+        """Return a live voter that has the whole log and can therefore win an election, or None."""
         core = self._core
         for node_id in core.members.current.all_voters():
             peer = self.peers.get(node_id)

@@ -1,8 +1,8 @@
-"""The roles of a replica, what moves it between them, and who of its parts handles which message.
+"""Raft's role transitions, and the dispatch of incoming messages to the replica's components.
 
     FOLLOWER ──timeout──▶ PRE_CANDIDATE ──could win──▶ CANDIDATE ──won──▶ LEADER
         ▲                       │                          │                │
-        └───────────────────────┴── a leader, a later term ┴── it gives up ─┘
+        └───────────────────────┴── a leader, a later term ┴── steps down ──┘
 
 Source: thesis figure 3.3, with the pre-candidate of §9.6.
 """
@@ -41,7 +41,7 @@ from mesh.names import NodeId
 
 
 class Roles:
-    """Moves one replica through its roles; `leadership` is there while it leads."""
+    """Performs one replica's role transitions. `leadership` is None unless the replica is the leader."""
 
     def __init__(self, core: Core, *, may_vote: bool) -> None:
         self._core = core
@@ -52,7 +52,7 @@ class Roles:
         self.writes = Writes(core)
         self.leadership: Leadership | None = None
         if core.members.current.everyone() == (core.me,):
-            # Alone in its group, it has nobody to wait for, and has promised nobody anything.
+            # The only replica can campaign immediately: no other leader or lease can exist.
             self.election.deadline = self.election.bound_until = core.now
 
     # --- time and disk ----------------------------------------------------------------------------------------
@@ -73,10 +73,10 @@ class Roles:
             self._campaign()
 
     def written(self) -> bool:
-        """A write became durable: an own vote may count now, or an own entry.
+        """Handle a completed disk write, which may let a candidate's self-vote or a leader's own entries count.
 
         Returns:
-            Whether there may be something to take now: not on a leader whose followers have yet to answer.
+            Whether there may be new output. False on a leader that is only waiting for its followers.
         """
         core = self._core
         if self.leadership is not None:
@@ -98,7 +98,7 @@ class Roles:
         sender = envelope.sender
         body = envelope.body
         if envelope.term == core.term and self.leadership is not None and type(body) is Appended:
-            self.leadership.receive(sender, body)  # most of what a leader hears, and somebody waits for it
+            self.leadership.receive(sender, body)  # fast path: the most frequent message, and on the commit path
             self.end_if_over()
             return
         if isinstance(body, PreVoteRequest):
@@ -119,14 +119,14 @@ class Roles:
         self._dispatch(sender, body)
 
     def _answer_old_term(self, sender: NodeId, body: Body) -> None:
-        """Tell who lives in an older term, so that it gives up. Replies of an older term are just late."""
+        """Send the current term to a stale candidate or leader, so that it steps down. Ignore stale replies."""
         if isinstance(body, VoteRequest):
             self._core.send(sender, VoteReply(granted=False))
         elif isinstance(body, FROM_LEADER):
             self._core.send(sender, TermOver())
 
     def _receive_pre_vote_reply(self, envelope: Envelope, reply: PreVoteReply) -> None:
-        """Counts by the term that it is about: who grants may be in an older one itself."""
+        """Count a pre-vote reply by its proposed term, because the voter's own term may be older."""
         if envelope.term > self._core.term:
             self._become_follower(envelope.term, None)
         else:
@@ -140,7 +140,7 @@ class Roles:
         self.election.hear_leader()
 
     def _dispatch(self, sender: ReplicaMark, body: Body) -> None:
-        """A message of the present term."""
+        """Route a message of the current term to its handler."""
         core = self._core
         match body:
             case Append():
@@ -173,8 +173,11 @@ class Roles:
     # --- roles ------------------------------------------------------------------------------------------------
 
     def _may_stand(self) -> bool:
-        """Nobody campaigns with a snapshot pending, a state that is held, a silent disk, or a store that is not the one
-        that the ledger knows."""
+        """Return whether this replica may campaign.
+
+        It may not while installing a snapshot, with applying paused, with a stalled disk, or with a log store that is
+        not registered in the cluster state.
+        """
         return (
             self.election.may_stand()
             and self.receiver.installing is None
@@ -184,7 +187,7 @@ class Roles:
         )
 
     def _campaign(self) -> None:
-        """No leader was heard."""
+        """Handle an election timeout: forget the leader, and start a pre-vote if this replica may campaign."""
         core = self._core
         had_leader = core.leader is not None
         if self._may_stand() and not self.election.is_bound and not self.election.skips_timeout():
@@ -200,7 +203,9 @@ class Roles:
         self._decide(result)
 
     def _decide(self, result: VoteResult) -> None:
-        """A lost (pre-)vote waits for its timer: asking again at once would only meet the same answers."""
+        """Advance after a won vote or pre-vote. After a loss, wait for the timer, because a retry now would lose
+        too.
+        """
         if result is not VoteResult.WON:
             return
         if self._core.role is RaftRole.PRE_CANDIDATE:
@@ -246,7 +251,7 @@ class Roles:
             self.end_leadership(self.leadership.over)
 
     def end_leadership(self, why: str) -> None:
-        """Give up in the present term; the vote in it stays."""
+        """Step down to follower, keeping the current term and vote."""
         core = self._core
         assert self.leadership is not None, "only a leader gives up"
         self.leadership.hand_over()

@@ -1,7 +1,7 @@
-"""When a replica may do without its timers, and how it takes them up again.
+"""Quiescence: when an idle replica may stop its timers, and how it restarts them.
 
-Nothing that is agreed rests on a timer, and a lease has run out long before its leader sleeps. So whoever drives a
-replica may stop to `tick` it, as long as he sees to it by other means that a dead leader is noticed.
+Raft's safety does not depend on timers, and a read lease expires long before its leader quiesces. The driver may
+therefore stop calling `tick`, provided that it detects a dead leader by other means.
 
 Source: quiescence in CockroachDB (`replica_raft_quiesce.go`); hibernating regions in TiKV (RFC 31).
 """
@@ -14,21 +14,21 @@ from mesh.names import NodeId
 
 
 class Sleep:
-    """Of one replica; it has no state of its own."""
+    """Decides whether a replica may quiesce (stop its timers), and wakes it. It has no state of its own."""
 
     def __init__(self, core: Core, roles: Roles) -> None:
         self._core = core
         self._roles = roles
 
     def may_begin(self) -> bool:
-        """Whether this replica leads, a quorum has just answered it, and nobody who answers lacks anything."""
+        """Return whether this replica is an idle leader with a live quorum, and all live followers are up to date."""
         leadership = self._roles.leadership
         if leadership is None or not leadership.ready or leadership.transfer.target is not None:
             return False
         return self._is_done() and not self._core.members.current.is_joint and leadership.replication.may_sleep()
 
     def is_level_with(self, leader: NodeId, term: int, commit: int) -> bool:
-        """Whether this replica follows that leader, and has applied just what it has."""
+        """Return whether this replica is an idle follower of `leader` in `term`, applied exactly up to `commit`."""
         core = self._core
         return core.leader == leader and core.term == term and core.log.commit == commit and self._is_done()
 
@@ -38,12 +38,12 @@ class Sleep:
         return not is_busy and log.last_index == log.commit == log.stable == log.applied
 
     def end(self, now: float, *, patience_s: float | None) -> None:
-        """Have timers again.
+        """Leave quiescence and restart the timers.
 
         Args:
-            now: The time.
-            patience_s: So much longer than otherwise a follower waits for its leader, whose node lives and may sleep
-                on. None: that node has fallen silent, which is as good as its link's end.
+            now: The current monotonic time.
+            patience_s: Extra time that a follower waits for a leader that is alive but may still be quiescent. None if
+                the leader's node has gone silent, which triggers an early election as a closed connection does.
         """
         self._core.now = now
         election = self._roles.election

@@ -1,8 +1,8 @@
-"""Snapshots on their way: chunk by chunk from the leader, resumed where they broke off, installed at the end.
+"""Chunked, resumable snapshot transfer from the leader to a follower.
 
-The machine never holds a snapshot's bytes. The leader asks its driver for the chunk that a follower needs next and
-sends it; the follower hands each chunk to its driver and says how many bytes it has. A transfer is one chunk in
-flight: it shares the leader's link with the log, and it must not crowd it.
+The Raft core never stores snapshot data. The leader asks its driver for each chunk and sends it; the follower passes
+the chunk to its driver and acknowledges the new offset. Only one chunk per transfer is in flight, so that snapshots do
+not crowd out log replication.
 
 Source: thesis §5.1–5.3, figure 5.3.
 """
@@ -20,15 +20,15 @@ from mesh.names import NodeId
 
 
 class SnapshotSender:
-    """The leader's side: which followers wait for which bytes. The state of each is in its `Progress`."""
+    """The leader's side of snapshot transfers. Each transfer's state is in the follower's `Progress`."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
 
     def ask(self, peers: Iterable[Progress], *, is_alive_after: float) -> None:
-        """Ask the driver for the chunks that are due.
+        """Request the snapshot chunks that are due from the driver.
 
-        None for followers that are not there; nor do those keep the few places from the others.
+        Unresponsive followers are skipped, and do not count towards the limit on concurrent transfers.
         """
         waiting = [peer for peer in peers if peer.transfer is not None and peer.heard_at > is_alive_after]
         active = sum(1 for peer in waiting if peer.transfer is not None and peer.transfer.is_active)
@@ -51,13 +51,13 @@ class SnapshotSender:
         if not transfer.is_active:
             transfer.progressed_at = core.now
         if transfer.offset >= transfer.end:
-            # It has all, and does not say that it is done: the last chunk again asks whether it still installs.
+            # All bytes arrived, but no installation was confirmed. Resend the last chunk to poll the follower.
             transfer.offset = transfer.last_offset
         transfer.asked_at = core.now
         core.needs.append(NeedSnapshot(peer.node_id, transfer.index, transfer.offset))
 
     def give_chunk(self, peer: Progress, chunk: SnapshotChunk) -> None:
-        """The driver's answer to `NeedSnapshot`: the bytes asked for, or the first ones of another snapshot."""
+        """Send a chunk supplied by the driver: the requested bytes, or the first chunk of a newer snapshot."""
         transfer = peer.transfer
         assert transfer is not None, "only followers with a transfer need bytes"
         assert chunk.offset == (transfer.offset if chunk.meta.index == transfer.index else 0), "these are other bytes"
@@ -67,7 +67,7 @@ class SnapshotSender:
         self._core.send(peer.node_id, chunk)
 
     def receive_reply(self, peer: Progress, reply: SnapshotReply) -> None:
-        """The follower has so many bytes: the next chunk is due at once."""
+        """Record the offset that the follower acknowledged, and make the next chunk due immediately."""
         transfer = peer.transfer
         if transfer is None or reply.index != transfer.index or reply.offset == transfer.offset:
             return
@@ -79,10 +79,10 @@ class SnapshotSender:
 
 
 class SnapshotReceiver:
-    """The follower's side. While an installation is pending nothing is applied and nobody campaigns.
+    """The follower's side of a snapshot transfer. During installation it neither applies entries nor campaigns.
 
-    Chunks are gathered only from one sender and for one snapshot; another one's begin anew, as equal snapshots of
-    two nodes need not have equal bytes.
+    All chunks must come from one sender and one snapshot. A new sender restarts the transfer, because two nodes'
+    snapshots of the same state may differ in their bytes.
     """
 
     def __init__(self, core: Core) -> None:
@@ -93,7 +93,7 @@ class SnapshotReceiver:
         self._install_told = False
 
     def receive_chunk(self, sender: NodeId, boot_nonce: bytes, chunk: SnapshotChunk) -> None:
-        """Take the next bytes. What is committed here already needs no snapshot."""
+        """Accept the next snapshot chunk, or only acknowledge it if the local log already covers the snapshot."""
         core = self._core
         log = core.log
         meta = chunk.meta
@@ -102,7 +102,7 @@ class SnapshotReceiver:
                 core.send(sender, SnapshotReply(self.installing.index, self._offset))
             return
         if log.term_at(meta.index) == meta.term:
-            log.commit_to(meta.index)  # the log holds all of it: a snapshot is of committed entries
+            log.commit_to(meta.index)  # the log has these entries, and the snapshot proves them committed
         if meta.index <= log.commit:
             self._from = None
             core.acknowledge(sender, log.commit)
@@ -124,14 +124,14 @@ class SnapshotReceiver:
         core.send(sender, SnapshotReply(meta.index, self._offset))
 
     def take_install(self) -> InstallSnapshot | None:
-        """What the driver has to install, once."""
+        """Return the request to install a fully received snapshot, only once; otherwise None."""
         if self.installing is None or self._install_told:
             return None
         self._install_told = True
         return InstallSnapshot(self.installing)
 
     def finish(self) -> None:
-        """The installation ended, well or badly."""
+        """Reset the receiver after a snapshot installation succeeded or failed."""
         self.installing = None
         self._from = None
         self._offset = 0

@@ -1,8 +1,7 @@
-"""Handing leadership over: wait until the target has the whole log, then tell it to campaign at once.
+"""Leadership transfer: wait until the target has the whole log, then send it `TimeoutNow`.
 
-While it lasts the leader takes no proposals, so that the target can catch up (hashicorp/raft #581); after one
-election timeout it goes on as before. The target's election skips the pre-vote and CheckQuorum's refusal (thesis
-§3.10).
+During a transfer the leader rejects proposals, so that the target can catch up (hashicorp/raft #581). The transfer is
+abandoned after one election timeout. The target's election bypasses pre-vote and leader stickiness (thesis §3.10).
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from mesh.names import NodeId
 
 
 class Transfer:
-    """At most one at a time."""
+    """The state of a leadership transfer. At most one runs at a time."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -27,7 +26,7 @@ class Transfer:
         self.deadline = inf
         self._told = False
         self.gives_leave = False
-        """Somebody may be elected at any time, by this leader's own word: nothing proves any more that it leads on."""
+        """Whether `TimeoutNow` was sent in this term. If so, the target may win at any time and leases are unsafe."""
 
     def start(self, target: NodeId) -> None:
         self.target = target
@@ -35,7 +34,7 @@ class Transfer:
         self._told = False
 
     def check(self, peer: Progress) -> None:
-        """Tell the target as soon as it has everything; once, as a second election would unseat it again."""
+        """Send `TimeoutNow` once the target has the whole log. Send it only once, to avoid a second election."""
         if peer.counted == self._core.log.last_index and not self._told:
             self._told = self.gives_leave = True
             self._core.send(peer.node_id, TimeoutNow())
@@ -46,7 +45,7 @@ class Transfer:
             self.end(done=False)
 
     def end(self, *, done: bool) -> None:
-        """Over: another one leads, or the time is up."""
+        """End the leadership transfer, because a new term has begun (`done`) or the transfer was abandoned."""
         if self.target is not None:
             self._core.emit(TransferEnded(self.target, done))
         self.target = None

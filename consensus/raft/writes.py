@@ -1,4 +1,4 @@
-"""The one durable write under way: what it holds, what waits for it, and what its end means."""
+"""Tracks a replica's one outstanding disk write, and the messages that must wait until it is durable."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consensus.raft.outputs import Outgoing, Persist, PersistTicket
 
 
 class Writes:
-    """At most one write at a time; what comes meanwhile goes into the next, together: that is the batching."""
+    """Issues one disk write at a time. Changes made in the meantime are batched into the next write."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -20,12 +20,12 @@ class Writes:
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the disk has been silent for so long that this replica must not lead."""
+        """Whether the outstanding disk write has taken so long that this replica must not lead."""
         limit = self._core.config.disk_stall_s * self._core.pace
         return self.since is not None and self._core.now - self.since > limit
 
     def take(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:
-        """The next write and what may be said after it. Without anything to write, what waits is said now."""
+        """Return the next disk write and the messages to send after it. If no write is needed, release them now."""
         core = self._core
         if self._outstanding is not None or self.failed:
             return None, ()
@@ -45,7 +45,7 @@ class Writes:
         return Persist(ticket, changed, reset, truncate_from, entries), after
 
     def finish(self, ticket: PersistTicket) -> None:
-        """The write under way is durable; the completion of any other would say nothing of this log."""
+        """Mark the outstanding write as durable. `ticket` must be that write's ticket."""
         assert self._outstanding is not None and self._outstanding[0] == ticket, "this is not the write under way"
         self.durable = self._outstanding[1]
         self._outstanding = None
@@ -53,6 +53,6 @@ class Writes:
         self._core.log.stabilized()
 
     def fail(self) -> None:
-        """A durable write failed: nothing that rests on this disk is said any more."""
+        """Record a failed disk write, and permanently stop the messages that depend on durability."""
         self.failed = True
         self._core.after_persist.clear()

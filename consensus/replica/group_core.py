@@ -119,11 +119,7 @@ class GroupCore:
         self.shed_to = 0
         """Compact the log up to this index soon, ignoring retention, to free log segments shared with other groups."""
         self.tail_entries = 0
-        """How many entries to retain before the newest snapshot.
-
-        At most those since the previous snapshot, so that a peer a few minutes behind can catch up from the log; only a
-        few if sending the snapshot would be cheaper.
-        """
+        """Entries retained for lagging peers: those since the previous snapshot, or few if a snapshot is cheaper."""
         if snapshot is not None:
             self.machine.restore(snapshot[1])
         self._apply_again(recovered.commit)

@@ -1,4 +1,6 @@
-"""The tables as all trusted nodes have them: a stored part of the ledger, and the entries that change it.
+"""The SQL store: the replicated state machine that holds the SQL tables in a SQLite file on every trusted node.
 
-The daemon applies them. Nothing here knows SQL as people write it, or the session that an entry came from.
+The daemon certifies and applies the Raft entries of `query.store.entries` through `query.store.tables`. Nothing here
+knows about client SQL or sessions. A *batch* is one SQLite write transaction, which may cover several entries. Long
+operations are generators that yield between short *steps*, so that the event loop keeps running.
 """

@@ -1,4 +1,4 @@
-"""A store without a mesh around it: entries are applied at once, in their order. For tests, and to try sessions."""
+"""A standalone SQL store without Raft, which applies entries immediately and in order. For tests and experiments."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ if TYPE_CHECKING:
     from query.shards.holding.in_process import InProcessHolders
 
 KEY = bytes(KEY_BYTES)
-"""Whoever keeps something secret there has a mesh."""
+"""An all-zero encryption key. A standalone store is not meant for secret data."""
 
 
 class Alone:
-    """The store in this folder; see `query.access.Access`.
+    """A SQL store in a local folder, without Raft. It implements `query.access.Access` for tests.
 
-    An entry that makes no sense raises what is wrong with it, instead of being refused: whoever wrote it is tried here.
+    A malformed entry raises its original exception instead of being refused, so that tests expose the proposer's bug.
 
     Args:
         holders: The number of nodes that hold shards. They run in this process, and rows reach them by `drain`.
@@ -56,7 +56,7 @@ class Alone:
         self.open_transactions = OpenTransactions()
         self.instance_urls = InstanceUrls()
         self.term = 1
-        """Of the next entries. A test sets it to begin a new epoch."""
+        """The Raft term of subsequent entries. Tests set it to simulate a new epoch."""
         self._folder, self._holder_count = folder, holders
         self._holders: InProcessHolders | None = None
         self._holders_lock = threading.Lock()
@@ -71,11 +71,11 @@ class Alone:
             return self._holders
 
     def drain(self) -> None:
-        """Place the shards, and move to their holders all rows that open transactions allow. It blocks."""
+        """Assign all shards, and move buffered rows to the shards' nodes as far as open transactions allow. Blocks."""
         self.holders.drain()
 
     def step_shards(self) -> None:
-        """Run one round of `drain`: poll the holders, then either assign shards or advance."""
+        """Run one round of `drain`: poll the shard nodes, then either assign shards or record their progress."""
         self.holders.step()
 
     def stop_holder(self, holder: str) -> None:
@@ -88,15 +88,15 @@ class Alone:
         return self._connections.connect()
 
     def is_newest(self) -> bool:
-        """There is nobody else."""
+        """Return True: without other replicas, this store is always up to date."""
         return True
 
     async def read_barrier(self, *, deadline: float) -> None:
-        """All that was proposed has been applied."""
+        """Return immediately, because every proposed entry has already been applied."""
         await trio.lowlevel.checkpoint()
 
     async def age(self, *, deadline: float) -> float:
-        """There is nobody else."""
+        """Return a staleness of zero, because there are no other replicas."""
         return 0.0
 
     async def propose(self, entry: bytes, *, deadline: float, takes_long: bool = False) -> str:
@@ -118,7 +118,7 @@ class Alone:
         tell(told)
 
     def apply(self, entry: bytes, time_ms: int = 0) -> str:
-        """What `propose` does, for those who do not wait."""
+        """Apply an entry synchronously and return its result. Raise the SQL error if it is refused."""
         context = Context(max(self.part.applied, FIRST_ENTRY) + 1, self.term, time_ms, NodeId("alone"))
         result = decode_result(encode_result(self._run(entry, context)))
         if isinstance(result, Refused):
@@ -127,13 +127,13 @@ class Alone:
 
     def _run(self, entry: bytes, context: Context) -> Result:
         while True:
-            if self.part.is_overdue:  # in a node a thread sees to that
+            if self.part.is_overdue:  # on a real node, a background thread does the checkpoint
                 self.part.settle()
             with suppress(Unfinished):
                 return self.part.run(entry, context)
 
     def close(self) -> None:
-        """Close the store's file and the holders."""
+        """Close the store's file and the in-process shard nodes."""
         with self._holders_lock:
             holders, self._holders = self._holders, None
         if holders is not None:

@@ -1,4 +1,4 @@
-"""The stored tables follow the catalog: made, altered and dropped in the same entry as their definitions."""
+"""Creates, alters and drops SQLite tables and indexes to match the catalog, in the Raft entry that changes it."""
 
 from __future__ import annotations
 
@@ -34,16 +34,16 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class _NewIndex:
-    """To be made when the rows are as they should be."""
+    """An index to create after the entry's row changes have been applied."""
 
     name: str
     statement: str
     table: Table
-    key: UniqueKey | None = None  # None: it is not unique
+    key: UniqueKey | None = None  # None for a non-unique index
 
 
 class Altering:
-    """What one entry changes in the stored tables before its rows, and what is left to be done behind them."""
+    """Applies one Raft entry's DDL to SQLite. Call `begin` before the entry's row changes and `finish` after them."""
 
     def __init__(
         self,
@@ -63,11 +63,11 @@ class Altering:
         self._leaving = leaving
         self._duplicates = duplicates
         self._last: list[_NewIndex] = []
-        self._spare: dict[str, str] = {}  # indexes that go, by what they are on: a unique one may want the same
+        self._spare: dict[str, str] = {}  # dropped indexes by `place_of`; a new unique index may reuse one
         self._rewritten: set[int] = set()
 
     def begin(self, changes: Iterable[Change]) -> Iterator[None]:
-        """Make the stored tables what the definitions say, in as many steps as that takes."""
+        """Change the SQLite tables and sequences to match the new catalog definitions, yielding between steps."""
         for old, new in changes:
             if isinstance(old, Index) and not self._is_same(old, new):
                 self._drop_index(old, is_spare=new is None and not old.unique)
@@ -95,10 +95,11 @@ class Altering:
         self._leaving.drop_index(f"i{old.oid}")
 
     def finish(self) -> Iterator[None]:
-        """Make the indexes that wait for the rows.
+        """Create the indexes that were deferred until after the row changes.
 
-        A unique one has to be whole at once: all nodes must say the same about equal rows. Whoever wants it on many
-        rows makes another one on the same before, which takes its time, and drops that one with the same entry.
+        A unique index must be complete immediately, because all nodes must agree on duplicates. For a large table, the
+        session first has a non-unique index on the same key built in the background. It drops that index in this entry,
+        which then reuses it as the unique one.
 
         Raises:
             NotApplied: Two rows have the same key.
@@ -163,7 +164,7 @@ class Altering:
                 self._references.note_new(new, foreign)
 
     def _write_anew(self, old: Table, new: Table) -> Iterator[None]:
-        """Columns have other forms: what they hold is NULL then, for the values come with the change."""
+        """Rewrite a table whose column types changed. Those columns start as NULL; the entry supplies their values."""
         run, name, listed = self._state.run, f"t{new.oid}", ", ".join(kept_columns(old, new))
         self._duplicates.forget(new.oid)
         run(create_like("altered", new))
@@ -179,7 +180,7 @@ class Altering:
         run(f"ALTER TABLE altered RENAME TO {name}")
 
     def _is_same(self, old: object, new: object) -> bool:
-        """Whether it can stay; its name is not that of the stored one."""
+        """Return whether two index definitions map to the same SQLite index, as they do after a rename."""
         if not isinstance(old, Index) or not isinstance(new, Index) or old.table != new.table:
             return False
         table = self._catalog.table(new.table)
@@ -192,7 +193,7 @@ class Altering:
             self._last.append(_NewIndex(f"i{index.oid}", statement, table, key))
 
     def _check_targets(self, old: object, table: Table) -> None:
-        """Each foreign key refers to a key."""
+        """Check that every foreign key from or to the table references a unique key."""
         for foreign in table.foreign_keys:
             if not self._key_for(self._catalog.table(foreign.target), foreign):
                 target = self._catalog.table(foreign.target).name

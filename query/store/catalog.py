@@ -1,9 +1,9 @@
-"""The catalog's tables: each object's definition, the names that are taken, and what needs what.
+"""The stored SQL catalog, which consists of four SQLite tables.
 
-objects    oid → the definition, as `query.catalog.definitions.CATALOG` writes it, and the entry that it is from
-names      what has this name there; the index of a key has the name of the key, and is its table's
-needs      what an object is made on: none of that goes before it
-changed    the last entry that changed a table's rows; 0 stands for the catalog
+objects    each oid's definition (`query.catalog.definitions.CATALOG`), and the Raft index that wrote it
+names      the oid of each name in a namespace; the name of a key's index maps to its table
+needs      dependencies: an object cannot be dropped while another needs it
+changed    the Raft index of the last change to each table's rows; oid 0 stands for the catalog
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ PG_CATALOG = Schema(11, DATABASE.oid, "pg_catalog", OWNER.oid, (Grant(PUBLIC, "U
 PUBLIC_SCHEMA = replace(PG_CATALOG, oid=2200, name="public")
 
 MAINTENANCE = Database(12, "postgres", OWNER.oid)
-"""Clients that make or drop databases go to this one meanwhile: createdb, Django's tests, pgAdmin."""
+"""The `postgres` database, which createdb, Django's tests and pgAdmin connect to when they create or drop others."""
 
 MAINTENANCE_SCHEMAS = (
     replace(PG_CATALOG, oid=13, database=MAINTENANCE.oid),
@@ -52,17 +52,17 @@ MAINTENANCE_SCHEMAS = (
 FIRST_OBJECTS = (OWNER, DATABASE, PG_CATALOG, PUBLIC_SCHEMA, MAINTENANCE, *MAINTENANCE_SCHEMAS)
 
 FIRST_ENTRY = 1
-"""That the first objects are said to be from: the ledger begins with the mesh itself, so no other can be."""
+"""The Raft index recorded for built-in objects. Entry 1 founds the cluster, so no SQL change can have this index."""
 
 KNOWN_MAX = 500
-"""Definitions that are kept as read; an idle node has a thousand tables and little memory."""
+"""The most decoded catalog definitions to cache. An idle node may have a thousand tables and little memory."""
 
 Change = tuple[Object | None, Object | None]
-"""What an object was, and what it is now."""
+"""A catalog object's old and new definition. The old is None for CREATE, and the new is None for DROP."""
 
 
 def first_rows() -> Iterator[str]:
-    """The statements that make the tables, with the objects that every PostgreSQL begins with."""
+    """Yield the statements that create the catalog tables and insert the initial role, databases and schemas."""
     yield "CREATE TABLE objects (oid INTEGER PRIMARY KEY, entry INTEGER NOT NULL, definition BLOB NOT NULL) STRICT"
     yield """CREATE TABLE names (space TEXT NOT NULL, name TEXT NOT NULL, oid INTEGER NOT NULL,
         PRIMARY KEY (space, name)) STRICT, WITHOUT ROWID"""
@@ -80,24 +80,24 @@ def first_rows() -> Iterator[str]:
 
 
 class Catalog:
-    """The definitions at one moment.
+    """Reads, caches and updates the stored definitions of tables, indexes and other SQL objects.
 
     Args:
-        state: Has the tables of `first_rows`.
+        state: A SQLite file with the tables that `first_rows` creates.
     """
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
         self._generation = state.generation
-        self._version = 0  # 0: it is to be read
+        self._version = 0  # 0: not cached
         self._known: dict[int, tuple[int, Object]] = {}
         self._referring: dict[int, tuple[tuple[Table, ForeignKey], ...]] = {}
         self._indexes: dict[int, tuple[Index, ...]] = {}
         self.texts: dict[tuple[int, int], str] = {}
-        """Statements that were made from definitions: they go with them."""
+        """Cached foreign-key check queries, by table and constraint oid. Cleared with the cached definitions."""
 
     def forget(self) -> None:
-        """What was read may not be so any more."""
+        """Invalidate all cached definitions."""
         self._version = 0
         self._known.clear()
         self._referring.clear()
@@ -111,7 +111,7 @@ class Catalog:
 
     @property
     def version(self) -> int:
-        """The entry that has changed it last."""
+        """The Raft index of the last catalog change."""
         self._look()
         if not self._version:
             row = self._state.row("SELECT entry FROM changed WHERE oid = 0")
@@ -120,7 +120,7 @@ class Catalog:
         return self._version
 
     def find(self, oid: int) -> tuple[int, Object] | None:
-        """An object, and the entry that its definition is from."""
+        """Return the Raft index that last defined the object and its definition, or None if it does not exist."""
         self._look()
         found = self._known.get(oid)
         if found is None:
@@ -135,21 +135,21 @@ class Catalog:
         return found
 
     def table(self, oid: int) -> Table:
-        """The table of this number, which is there because something needs it."""
+        """Return the definition of a table that must exist. Raise `ProtocolError` if it does not."""
         found = self.find(oid)
         if found is None or not isinstance(found[1], Table):
             raise ProtocolError(f"object {oid} is no table")
         return found[1]
 
     def indexes(self, table: int) -> tuple[Index, ...]:
-        """Those that CREATE INDEX has made on it."""
+        """Return the table's indexes that were made by CREATE INDEX, not by constraints."""
         self._look()
         if table not in self._indexes:
             self._indexes[table] = tuple(found for found in self._on(table) if isinstance(found, Index))
         return self._indexes[table]
 
     def referring(self, table: int) -> tuple[tuple[Table, ForeignKey], ...]:
-        """The foreign keys that refer to a table, and whose they are."""
+        """Return each foreign key that references the table, together with its referencing table."""
         self._look()
         if table not in self._referring:
             tables = [found for found in (*self._on(table), self.table(table)) if isinstance(found, Table)]
@@ -164,15 +164,15 @@ class Catalog:
         return [each[1] for each in found if each is not None]
 
     def change(self, changes: Sequence[ObjectChange], index: int) -> list[Change]:
-        """Put new definitions in the place of old ones.
+        """Create, replace or drop catalog objects, and return their old and new definitions.
 
         Raises:
-            NotApplied: A definition is not the one that was replaced, a name is taken, or something else is needed.
+            NotApplied: An object was changed concurrently, a name is taken, or a dependency would be broken.
         """
         self.forget()
         changed = [(self._as_it_was(change), _read(change)) for change in changes]
         run = self._state.run
-        for old, new in changed:  # names may change hands
+        for old, new in changed:  # free all old names first, because objects may swap names
             if old is not None:
                 self._state.run_each("DELETE FROM names WHERE space = ? AND name = ?", _names_of(old))
                 run("DELETE FROM needs WHERE oid = ?", (old.oid,))
@@ -223,7 +223,7 @@ def _read(change: ObjectChange) -> Object | None:
 
 
 def _names_of(made: Object) -> list[tuple[str, str]]:
-    """Where it has a name, and which."""
+    """Return the (namespace, name) pairs that a catalog object occupies."""
     match made:
         case Database():
             return [("databases", made.name)]

@@ -1,8 +1,7 @@
-"""How a column lies in its stored table: SQLite's type for it, and what to compare as PostgreSQL compares the values.
+"""Maps PostgreSQL columns to SQLite: their storage types, and expressions that compare as PostgreSQL does.
 
-A stored table is called `t` and its number. It has `_id`, the row's number; `_stamp`, the entry that the row was last
-changed by; and c1, c2 … for its columns. All but numeric lies there in its stored form (`query.types`); for numeric see
-`numerics`.
+A table is stored as `t<oid>`. Its columns are `_id` (the row id), `_stamp` (the Raft index of the row's last change)
+and c1, c2 … for the SQL columns. Values use the stored forms of `query.types`; for numeric see `query.store.numerics`.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ _BYTES = frozenset((types.BYTEA, types.UUID, types.INET, types.CIDR, types.INTER
 
 
 def stored_type(column: Column) -> str:
-    """Of the table's columns in SQLite, which takes nothing else for them.
+    """Return the column's type in a STRICT SQLite table.
 
-    Floats and scaled numerics are numbers, and the text `NaN`.
+    Floats and scaled numerics are ANY, because they hold either a number or the text `NaN`.
     """
     if column.type in _WHOLE:
         return "INTEGER"
@@ -45,9 +44,9 @@ def stored_type(column: Column) -> str:
 
 
 def compared(column: Column, text: str) -> str:
-    """What to compare, order and index instead of `text`, which stands for a value of this column.
+    """Wrap `text`, a SQLite expression for a value of the column, so that it compares and sorts as in PostgreSQL.
 
-    An index of a key is made of these, and found by a statement that uses the very same.
+    Indexes are built on these expressions, so a query must use exactly the same one to use an index.
     """
     if column.type == types.INTERVAL:
         return f"substr({text}, 1, 16)"
@@ -65,5 +64,5 @@ def case_folded(columns: Sequence[Column], values: Sequence[types.Value]) -> tup
 
 
 def named(table: Table, numbers: tuple[int, ...]) -> list[Column]:
-    """The columns of these numbers."""
+    """Return the table's columns with these 1-based numbers."""
     return [table.columns[number - 1] for number in numbers]

@@ -1,11 +1,11 @@
-"""Equal rows are looked for before the entry of a unique index comes, for all writes wait while that is applied.
+"""Finds duplicate keys before a unique index's Raft entry arrives, because applying that entry blocks all writes.
 
-When an index that was made ahead is whole, a thread searches it as it is at that moment, and from the same moment on
-SQLite's update hook notes each row that is written. Two equal rows were then either both there for the search, or one
-of them is noted. A noted row that equals no other is let go: a later one that equals it will be noted itself.
+A non-unique index on the same key is built first. When it is complete, a thread scans a snapshot of it, and from that
+moment SQLite's update hook records every written row. Two duplicate rows are thus either both in the snapshot, or one
+is recorded. A recorded row without a duplicate is forgotten, because a later duplicate will itself be recorded.
 
-All that is in one node's memory, and saves time alone: a node that knows nothing reads the whole index, and says the
-same. A rollback does no harm, for rows are let go only between batches, and what is noted is looked at again.
+This is only a local, in-memory optimisation: a node without this state scans the whole index and gets the same result.
+Rollbacks are harmless, because rows are forgotten only between write transactions, and recorded rows are rechecked.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ from query.store.catalog import Catalog
 from query.store.unique_keys import UniqueKey, check_distinct, first_duplicate, not_unique, of_index
 
 BUILDING = "building"
-"""The name of an index that is made ahead of a unique one ends so, but for a number."""
+"""The name suffix, before an optional number, of a temporary index that is built in preparation for a unique one."""
 
 NOTED_MAX = 20_000
-"""When more rows wait to be looked at, the index is searched anew instead."""
+"""If more written rows than this await a duplicate check, the whole index is scanned again instead."""
 
 ROWS_AT_ONCE = 250
 
 
 class _Watch:
-    """What is known of one index."""
+    """The duplicate-tracking state of one index that is about to become unique."""
 
     def __init__(self, index: Index, key: UniqueKey) -> None:
         self.index = index
         self.key = key
         self.stored_table = f"t{index.table}"
-        self.found: list[int] | None = None  # by the search: a row of the lowest duplicate, if any; None: not done yet
+        self.found: list[int] | None = None  # a row with the lowest duplicate key, if any; None until scanned
         self.noted: set[int] = set()
-        self.equal: set[int] = set()  # were noted, and equal to another when they were looked at
+        self.equal: set[int] = set()  # written rows that had a duplicate when they were checked
         parts = ", ".join(part.compared for part in key.parts)
         rows = f"FROM {self.stored_table} WHERE {key.where}"
         self.alike = f"SELECT _id {rows} AND ({parts}) = (SELECT {parts} {rows} AND _id = ?) ORDER BY _id LIMIT 2"
@@ -49,29 +49,29 @@ class _Watch:
 
 
 class Duplicates:
-    """Of the indexes of a state that are to become unique ones."""
+    """Tracks duplicate keys in prebuilt indexes, so that making one unique needs no blocking full scan."""
 
     def __init__(self, state: SqliteState, catalog: Catalog) -> None:
         self._state = state
         self._catalog = catalog
-        self._watches: dict[str, _Watch] = {}  # by the stored index
+        self._watches: dict[str, _Watch] = {}  # by SQLite index name
         state.on_rest(self._watches.clear)  # the hook ends with its connection
 
     @property
     def is_watching(self) -> bool:
-        """Whether there are any."""
+        """Whether any index is being tracked for duplicates."""
         return bool(self._watches)
 
     def watch(self, table: int, name: str) -> None:
-        """This stored index has become whole: watch it, if it was made ahead."""
+        """Start tracking duplicates in a just-completed index, if it was built in preparation for a unique one."""
         for index in self._catalog.indexes(table):
-            is_on_columns = all(part.column for part in index.parts)  # else it is a client's own, with such a name
+            is_on_columns = all(part.column for part in index.parts)  # otherwise a user's index with such a name
             if name == f"i{index.oid}" and is_on_columns and re.search(rf"_{BUILDING}\d*$", index.name):
                 self._watches[name] = _Watch(index, of_index(self._catalog.table(table), index))
                 self._hook()
 
     def forget(self, table: int | None = None) -> None:
-        """Watch this table no more; None: nor any other."""
+        """Stop tracking duplicates in this table, or in all tables if it is None."""
         self._end(lambda watch: table in (None, watch.index.table))
 
     def _end(self, is_over: Callable[[_Watch], bool]) -> None:
@@ -84,7 +84,7 @@ class Duplicates:
 
     @contextmanager
     def unwatched(self) -> Iterator[None]:
-        """For writes that change no value."""
+        """Suspend the recording of written rows, for writes that change no values."""
         self._state.connection.set_update_hook(None)
         try:
             yield
@@ -95,11 +95,14 @@ class Duplicates:
         for name, watch in self._watches.items():
             if table == watch.stored_table and operation != apsw.SQLITE_DELETE:
                 watch.noted.add(row)
-                if len(watch.noted) > NOTED_MAX:  # a search that is under way tells the old one
+                if len(watch.noted) > NOTED_MAX:  # start over; a running scan reports to the discarded _Watch
                     self._watches[name] = _Watch(watch.index, watch.key)
 
     def search(self) -> Callable[[], None] | None:
-        """What searches, in a thread, the next index that needs it; None: none does. Between batches, one at a time."""
+        """Return a job that scans the next unscanned index for duplicates in a thread, or None if there is none.
+
+        Call this between write transactions, and run one job at a time.
+        """
         self._end(self._is_useless)
         for watch in self._watches.values():
             if watch.found is None:
@@ -112,7 +115,7 @@ class Duplicates:
         return found is None or found[1] != watch.index or len(watch.equal) > NOTED_MAX
 
     def look_at_some(self) -> bool:
-        """Of the noted rows, between batches. True: there are more."""
+        """Check some recently written rows for duplicates, between write transactions. Return whether more remain."""
         assert not self._state.is_changing, "a rollback could make a row equal to another again"
         self._end(self._is_useless)
         searched = [watch for watch in self._watches.values() if watch.found is not None]
@@ -125,21 +128,24 @@ class Duplicates:
         return any(watch.noted for watch in searched)
 
     def _first_alike(self, watch: _Watch, row: int) -> int | None:
-        """The first of the rows that have this one's key; None: there are no two."""
+        """Return the lowest id among the rows that share this row's key, or None if the key is unique."""
         alike = [number for (number,) in self._state.rows(watch.alike, (row,)) if isinstance(number, int)]
         return alike[0] if len(alike) > 1 else None
 
     def _is_known(self, watch: _Watch) -> bool:
-        """The search stops at the lowest duplicate: if that is one no more, the next one may be anywhere."""
+        """Return whether the duplicate scan has finished and its result still holds.
+
+        The scan stops at the lowest duplicate key. If that duplicate is gone, the next one could be anywhere.
+        """
         if watch.found is None or watch.is_found_written:
             return False
         return all(row not in watch.noted and self._first_alike(watch, row) is not None for row in watch.found)
 
     def check(self, name: str, table: Table, key: UniqueKey) -> Iterator[None]:
-        """See that no rows are equal, some at a time; `name` is that of a whole index on what the key asks for.
+        """Verify that the key is unique, yielding between steps. `name` is a complete SQLite index on that key.
 
         Raises:
-            NotApplied: Some are.
+            NotApplied: Two rows have the same key.
         """
         watch = self._watches.get(name)
         if watch is None or (watch.key.parts, watch.key.where) != (key.parts, key.where) or not self._is_known(watch):

@@ -1,6 +1,6 @@
-"""What the ledger carries for the SQL tables: a transaction's rows, with what they were computed from.
+"""The Raft entries of the SQL store: a transaction's row changes, and the versions that they were computed from.
 
-See docs/design/sql.md for why, and `query.catalog.definitions` for what the catalog's objects are.
+See docs/design/sql.md for the design, and `query.catalog.definitions` for the catalog's objects.
 """
 
 from __future__ import annotations
@@ -10,74 +10,74 @@ from mesh.versioned import Codec, Limits
 from query.catalog.definitions import NEWER_KIND
 
 PART = "sql"
-"""The part's name in the ledger."""
+"""The name of the SQL store's sub-state-machine in the cluster's Raft group."""
 
 FEATURE_LEVEL = 7
-"""An older program stops at the first entry about these tables."""
+"""The cluster feature level that adds SQL tables. An older node would stop at the first SQL entry."""
 
 TOGETHER_LEVEL = 8
-"""One that knows them stops at the first `Together`."""
+"""The cluster feature level that adds batched entries (`Together`). An older node would stop at the first one."""
 
 DEFINITIONS_LEVEL = 10
-"""Before it, nobody can read a table's definition as it is written now."""
+"""The cluster feature level that adds the current encoding of table definitions."""
 
 FRAGMENTS_LEVEL = 11
-"""Before it, no row is larger than an entry."""
+"""The cluster feature level that adds rows larger than one Raft entry."""
 
 SHARING_LEVEL = 11
-"""Before it, a row that is only to be looked at is told as changed."""
+"""The cluster feature level that adds `SharingCommit`. Below it, a FOR SHARE row is sent as an update."""
 
 TENURES_LEVEL = 12
-"""Before it, the ledger knows nothing of locks."""
+"""The cluster feature level that adds the check of a transaction's lock epoch at commit."""
 
 ROUTINES_LEVEL = 20
-"""Adds enums, functions, triggers, extensions, materialized views, and indexes that are only recorded."""
+"""The feature level that adds enums, functions, triggers, extensions, materialized views and catalog-only indexes."""
 
 SHARDS_LEVEL = 17
-"""Adds sharded tables and attached instances."""
+"""The cluster feature level that adds sharded tables and attached PostgreSQL servers."""
 
 SHARD_MAP_KINDS = b"sql.shards."
-"""The prefix of the entries in `query.shards.transitions`. A whole kind has fewer than 32 letters."""
+"""The kind prefix of shard map entries (`query.shards.transitions`). A kind must be shorter than 32 characters."""
 
 NO_TENURE = 0
-"""Of locks that may have lapsed: it is another one than any, itself too."""
+"""The lock epoch of a transaction that may have lost its locks. It matches no epoch, not even itself."""
 
 BEHIND = "feature.behind"
-"""The code of the error that says so."""
+"""The error code for a feature that some nodes are too old to support."""
 
 CATALOG = 0
-"""Stands for the catalog where a table's number is told."""
+"""The pseudo table oid that stands for the catalog."""
 
 SQL = Codec()
-"""Of entries: each is one message of the ledger."""
+"""The codec of the SQL store's Raft entries."""
 
 ROW_BYTES_MAX = 16 * 1024 * 1024
-"""Each daemon has a row in its memory, some three times, and writes it in one turn of its loop."""
+"""The largest row. Each daemon holds about three copies in memory, and blocks its event loop while writing it."""
 
 JOINED = Codec(Limits(total_bytes_max=ROW_BYTES_MAX + 64 * 1024, bytes_max=ROW_BYTES_MAX, items_max=100_000))
-"""Of what is too large for an entry, and comes as `Fragment`s."""
+"""The codec of a `Commit` that is too large for one Raft entry and is reassembled from `Fragment`s."""
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectChange:
-    """An object of the catalog is made, gets another definition, or goes."""
+    """The creation, redefinition or removal of one catalog object."""
 
     oid: int
-    before: int  # the entry that the definition is from which this one replaces; 0: there was none
-    definition: bytes  # as `query.catalog.definitions.CATALOG` writes it; b"": it goes, with all that a table holds
+    before: int  # the Raft index of the definition being replaced; 0 for a new object
+    definition: bytes  # encoded by `query.catalog.definitions.CATALOG`; b"" drops the object and its rows
 
 
 @dataclass(frozen=True, slots=True)
 class TableChanges:
-    """Rows of one table, as msgpack of lists: quick to make and to read, and never looked into by anybody else."""
+    """A transaction's row changes to one table. Rows are msgpack lists, which are fast and opaque to other layers."""
 
     table: int
-    definition: int  # the entry that the definition is from with which these were computed; 0: from this very one
-    columns: tuple[int, ...]  # whose values follow; an inserted row has NULL in the others, an updated one keeps them
-    inserted: bytes = b""  # [[value, …], …]; their numbers are given out when they are applied, in this order
-    updated: bytes = b""  # [[row, stamp, value, …], …]: which row, and the entry that it was last changed by
+    definition: int  # the Raft index of the table definition that was used; 0: defined by this entry
+    columns: tuple[int, ...]  # the columns given; others are NULL on insert and unchanged on update
+    inserted: bytes = b""  # [[value, …], …]; row ids are assigned in this order when the entry is applied
+    updated: bytes = b""  # [[row, stamp, value, …], …]: the row id, and the Raft index of its last change
     deleted: bytes = b""  # [[row, stamp], …]
-    emptied: bool = False  # TRUNCATE: all rows go first, whatever they are
+    emptied: bool = False  # TRUNCATE: first delete all rows, without a conflict check
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,74 +85,74 @@ class TableRead:
     """A table that must not have changed since it was read, for SERIALIZABLE."""
 
     table: int  # or `CATALOG`
-    changed: int  # the last entry that had changed its rows then
+    changed: int  # the Raft index of the table's last change when it was read
 
 
 @dataclass(frozen=True, slots=True)
 class SequenceAt:
-    """Where a sequence stands when the transaction is over: it was made, or restarted, by it."""
+    """The final position of a sequence that the transaction created or restarted."""
 
     sequence: int
     value: int
-    is_called: bool  # the next value is the one behind it
+    is_called: bool  # as in `setval`: if true, the next value comes after `value`
 
 
 @JOINED.message("sql.commit")
 @SQL.message("sql.commit")
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """A whole transaction; it is applied or refused as one."""
+    """The Raft entry that commits a SQL transaction. It is applied or refused atomically."""
 
     objects: tuple[ObjectChange, ...]
     tables: tuple[TableChanges, ...]
     reads: tuple[TableRead, ...] = ()
-    staged: bytes = b""  # the pieces that `Stage` sent before belong to it, and come first
+    staged: bytes = b""  # the transaction id of earlier `Stage` entries, whose changes are applied first
     sequences: tuple[SequenceAt, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class RowsSeen:
-    """Rows of one table that have to be as they were, and stay so."""
+    """Share-locked rows of one table, which must be unchanged at commit. The check does not modify them."""
 
     table: int
-    definition: int  # as of `TableChanges`
-    columns: tuple[int, ...]  # that count; 0: the stamp, and so all
+    definition: int  # as in `TableChanges`
+    columns: tuple[int, ...]  # the columns to compare; 0 means the stamp, which covers the whole row
     rows: bytes  # [[row, value, …], …]
 
 
 @SQL.message("sql.sharing-commit")
 @dataclass(frozen=True, slots=True)
 class SharingCommit(Commit):
-    """Of a transaction that has said FOR SHARE, or FOR KEY SHARE: those rows are looked at before anything changes."""
+    """A commit of a transaction that used FOR SHARE or FOR KEY SHARE. Those rows are verified before any change."""
 
     seen: tuple[RowsSeen, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Reliance:
-    """Locks that a transaction went by, and that the check of its rows does not make up for (`store.tenures`)."""
+    """The locks that a transaction relied on and that row version checks cannot replace (`query.store.tenures`)."""
 
-    tenure: int  # under which it had all of them
-    since: int  # what it has read behind them was no older than this entry; 0: it has read nothing then
-    locked: tuple[int, ...]  # tables, by LOCK TABLE, or FOR UPDATE and its like
-    referred: tuple[int, ...]  # tables to whose rows it may make new references
+    tenure: int  # the lock epoch in which all the locks were held
+    since: int  # reads under the locks were at least as new as this Raft index; 0: no such reads
+    locked: tuple[int, ...]  # tables locked by LOCK TABLE, FOR UPDATE and the like
+    referred: tuple[int, ...]  # tables whose rows the transaction may newly reference by foreign key
 
 
 @SQL.message("sql.relying-commit")
 @dataclass(frozen=True, slots=True)
 class RelyingCommit(SharingCommit):
-    """Of a transaction that has such locks."""
+    """A commit that relied on locks. It is refused if another lock manager may have granted conflicting ones."""
 
     reliance: Reliance = Reliance(NO_TENURE, 0, (), ())
 
 
 @dataclass(frozen=True, slots=True)
 class RowImages:
-    """Stored rows of a sharded table that certification needs, and that the buffer may lack."""
+    """Copies of a sharded table's rows that a commit's conflict checks need, and that may exist only on shard nodes."""
 
     table: int
-    definition: int  # as of `TableChanges`
-    columns: tuple[int, ...]  # all that are not dropped
+    definition: int  # as in `TableChanges`
+    columns: tuple[int, ...]  # all columns that are not dropped
     rows: bytes  # [[row, stamp, value, …], …], as they were before the transaction
 
 
@@ -168,17 +168,17 @@ class ShardedCommit(RelyingCommit):
 @SQL.message("sql.stage-images")
 @dataclass(frozen=True, slots=True)
 class StageImages:
-    """Images of a `ShardedCommit` that is too large for one entry."""
+    """Row images sent ahead of a `ShardedCommit` that is too large for one Raft entry."""
 
     transaction: bytes
-    number: int  # counted together with each `Stage`
+    number: int  # in the same sequence as `Stage.number`
     images: tuple[RowImages, ...]
 
 
 @SQL.message("sql.stage")
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """A piece of a transaction that is too large for one entry; nobody sees it before its `Commit`."""
+    """Part of a transaction that is too large for one Raft entry. It stays invisible until its `Commit`."""
 
     transaction: bytes  # 16 random bytes
     number: int  # 0, 1, 2 …
@@ -188,25 +188,25 @@ class Stage:
 @SQL.message("sql.fragment")
 @dataclass(frozen=True, slots=True)
 class Fragment:
-    """Some bytes of a piece that cannot be cut otherwise: one large row, or very many definitions.
+    """A byte range of data that cannot be split into `Stage` entries: one large row, or very many catalog changes.
 
-    Joined they are a `Commit`, as `JOINED` writes it. Its rows count as those of a `Stage`. If it has none, and is the
-    transaction's first piece, it says in the commit's stead what is defined and what was read.
+    The joined fragments are a `Commit` encoded by `JOINED`, whose rows are treated like those of a `Stage`. If it has
+    no rows and is the transaction's first part, it carries the final commit's catalog changes and read set.
     """
 
     transaction: bytes
-    number: int  # counted together with each `Stage`
+    number: int  # in the same sequence as `Stage.number`
     data: bytes
-    is_last: bool  # of its piece
+    is_last: bool  # this fragment completes the encoded `Commit`
 
 
 @SQL.message("sql.together")
 @dataclass(frozen=True, slots=True)
 class Together:
-    """Entries that one node had ready at the same time: each is applied, or refused, as if it had come alone.
+    """A batch of one node's SQL entries in a single Raft entry. Each is applied or refused independently.
 
-    Its `Done` has a line for each of them, in their order: the `detail` of its own, or `REFUSED`. Why it was refused is
-    told to whoever proposes it alone: it has changed nothing.
+    The result has one line per entry, in order: that entry's result, or `REFUSED`. A refused entry changes nothing, so
+    the proposer can propose it again alone to get the error.
     """
 
     entries: tuple[bytes, ...]
@@ -218,27 +218,27 @@ REFUSED = "refused"
 @SQL.message("sql.reserve")
 @dataclass(frozen=True, slots=True)
 class Reserve:
-    """So many of a sequence's next values, for this proposer alone; its `Done` says "FIRST LAST", or "FIRST FIRST"."""
+    """Reserves up to `count` of a sequence's next values for the proposer. The result is "FIRST LAST", inclusive."""
 
-    sequence: int  # 0: numbers for objects of the catalog
+    sequence: int  # 0: oids for catalog objects
     count: int
 
 
 @SQL.message("sql.set-sequence")
 @dataclass(frozen=True, slots=True)
 class SetSequence:
-    """`setval`, and ALTER SEQUENCE … RESTART."""
+    """Sets a sequence's position, for `setval` and ALTER SEQUENCE … RESTART."""
 
     sequence: int
     value: int
-    is_called: bool  # the next value is the one behind it
+    is_called: bool  # as in `setval`: if true, the next value comes after `value`
 
 
 def level_of(payload: bytes) -> int:
-    """The feature level that an entry needs which goes alone."""
+    """Return the cluster feature level that an encoded, unbatched entry requires."""
     if NEWER_KIND.search(payload):
         return ROUTINES_LEVEL
-    if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # up to its fields
+    if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # the header only
         return FRAGMENTS_LEVEL
     if payload.startswith(SQL.encode(SharingCommit((), ())).partition(b"\x90")[0]):
         return SHARING_LEVEL
@@ -248,7 +248,7 @@ def level_of(payload: bytes) -> int:
         return SHARDS_LEVEL
     if payload.startswith(SQL.encode(StageImages(b"", 0, ())).partition(b"\xc4")[0]):
         return SHARDS_LEVEL
-    if payload.startswith(SHARD_MAP_KINDS, 2):  # behind msgpack's headers of the list and of the kind
+    if payload.startswith(SHARD_MAP_KINDS, 2):  # after the msgpack headers of the list and the kind
         return SHARDS_LEVEL
     head, no_objects, _ = SQL.encode(Commit((), ())).partition(b"\x90")  # msgpack's empty list; the rest may be large
     defines = payload.startswith(head) and not payload.startswith(head + no_objects)

@@ -1,7 +1,7 @@
-"""What equal documents, and equal arrays, have in common: `[1.0]` is the same key as `[1]`, and `{-0}` as `{0}`.
+"""Canonical forms for equal jsonb, citext and array values: `[1.0]` is the same key as `[1]`, and `{-0}` as `{0}`.
 
-SQLite cannot say that by itself, so their indexes are on a function of ours. What it gives lies in them: it must never
-give anything else for the same value.
+SQLite cannot compare these types, so their indexes are built on a custom function. Its results are stored in the
+indexes, so they must never change for a given value.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ TYPES = frozenset(
 
 
 def canonical(type_: Any, value: Any) -> Any:
-    """One form for all values of one of `TYPES` that are equal."""
+    """Return the canonical form that all equal values of a jsonb, citext or array type (`TYPES`) share."""
     if value is None:
         return None
     try:
@@ -60,11 +60,11 @@ def canonical(type_: Any, value: Any) -> Any:
         dimensions, elements = msgpack.unpackb(value)
         of_element = _ELEMENTS[ELEMENT_OF[type_]]
         return msgpack.packb([dimensions, [None if each is None else of_element(each) for each in elements]])
-    except (TypeError, ValueError):  # while a column gets another type, its indexes meet values of both
+    except (TypeError, ValueError):  # during ALTER COLUMN TYPE, indexes see values of both types
         return value
 
 
 def provide(connection: apsw.Connection) -> None:
-    """For whoever writes such an index, copies it, or looks something up in it."""
+    """Register the `canonical` function. Every connection that reads, writes or copies indexes on it needs this."""
     function: Callable[..., Any] = canonical
     connection.create_scalar_function(FUNCTION, function, 2, deterministic=True)

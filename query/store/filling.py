@@ -1,18 +1,17 @@
-"""Indexes of large tables: there at once, and filled bit by bit, on each node by itself, while entries are applied.
+"""Online index builds: each node backfills a large table's new index in the background while it applies entries.
 
-SQLite makes an index in one go, and whoever applies entries waits for that. But it keeps an index that is there up to
-date, and goes by a partial one only where a query says what the index's own WHERE does. So an index begins empty, with
-`_stamp > 0` in its WHERE: that is so of each row, and no query says it. An UPDATE that changes nothing then puts row
-after row into it, those that lie near each other together. When all are in, the WHERE goes.
+SQLite's CREATE INDEX would block the applying of entries. But SQLite maintains every existing index, and uses a partial
+index only for queries that repeat its WHERE clause. A new index therefore starts empty, with `_stamp > 0` in its WHERE,
+which is true of every row and appears in no query. No-op UPDATEs then add the rows, sorted for locality. When the index
+is complete, that condition is removed.
 
-An index that begins empty on a table with rows is what SQLite has no statement for. It is made on another table like
-that one, which is empty, and `sqlite_schema` says then whose it is. As long as there is such an index the connection
-that writes has `writable_schema`, which means here: a row that leaves, and that an index does not have yet, is no
-damage.
+SQLite cannot create an empty index on a non-empty table, so the index is created on an empty clone and reassigned in
+`sqlite_schema`. While an index is incomplete, the writer keeps `writable_schema` on, so that deleting a row that the
+index lacks is not reported as corruption.
 
-That will not do for an index on expressions: there SQLite looks through all of it for a row that it does not find. Its
-WHERE names the *gap*, the numbers of the rows that it lacks, and is false for those. They are put into it in the order
-of their numbers, by a stamp that is negative for a moment, and the gap is made narrower in the same transaction.
+Expression indexes need another method, because SQLite scans the whole index for an entry that it cannot find. Their
+WHERE clause excludes the *gap*, the range of row ids not yet indexed. Rows are added in id order by briefly negating
+their `_stamp`, and the gap is narrowed in the same transaction.
 
 Sources: sqlite.org/partialindex.html, section 3; sqlite.org/lang_altertable.html, section 7; `OP_IdxDelete` in vdbe.c.
 """
@@ -40,18 +39,20 @@ from query.store.weights import rows_of_a_step
 FIRST = -(2**63)
 
 LARGE_ROWS = 10_000
-"""An index on fewer is made in some 10 ms."""
+"""Tables with more rows get their indexes backfilled. A smaller table is indexed directly, in about 10 ms."""
 
 RUN_ROWS = 250_000
-"""Are sorted together, in memory. With fewer each page of the index is written more often, with more they take more
-than an idle node has: some 20 MiB."""
+"""Rows sorted in memory at a time during an index backfill, which takes about 20 MiB.
+
+Fewer would rewrite each index page more often, and more would exceed an idle node's memory budget.
+"""
 
 CACHE_BYTES = 16 * 1024 * 1024
-"""While an index is filled: the pages of a run, mostly. Without them a row takes five times as long."""
+"""The page cache size during an index backfill. It holds most of one sorted run, which is five times faster."""
 
 _ALL = "_stamp > 0"
 UNFILLED = f"% {_ALL}"
-"""What the statement of an index is like that lacks rows."""
+"""A LIKE pattern that matches the CREATE INDEX statement of an index that is still being backfilled."""
 
 _ADDED = re.compile(rf" (?:WHERE|AND) (?:iif\(_id BETWEEN (\d+) AND (\d+), -1, 1\) \* )?{_ALL}$")
 
@@ -62,22 +63,18 @@ _UNFILLED = f"SELECT name, tbl_name FROM sqlite_schema WHERE type = 'index' AND 
 
 @dataclass(frozen=True, slots=True)
 class Unfilled:
-    """An index that lacks rows."""
+    """An index that is still being backfilled."""
 
     name: str
     table: int
-    order: str  # of its rows, for SQLite
-    last: int  # no row with a higher number is lacking: SQLite gives it those that come
+    order: str  # the index's key as a SQLite ORDER BY list
+    last: int  # the highest row id to backfill; SQLite indexes newer rows itself
     has_gap: bool  # it is filled by `narrow_gap`, not by `sort` and `fill`
-    begun: tuple[int, int]  # which of this name it is: another one has none of the rows that this one was given
+    begun: tuple[int, int]  # identifies this build; progress does not carry over to another of the same name
 
 
 class Filling:
-    """The indexes of a state that lack rows.
-
-    Args:
-        state, catalog: Where they are.
-    """
+    """Creates empty indexes on large tables and backfills them incrementally."""
 
     def __init__(self, state: SqliteState, catalog: Catalog) -> None:
         self._state = state
@@ -86,7 +83,7 @@ class Filling:
         self._openings = 0
         self._begun: dict[str, int] = {}
         self.on_begun: Callable[[], None] = lambda: None
-        """Called when there may be another one."""
+        """Called when there may be a new index to backfill."""
         state.on_opened(self._prepare)
 
     def _prepare(self, connection: apsw.Connection) -> None:
@@ -96,11 +93,11 @@ class Filling:
             self.on_begun()
 
     def is_large(self, table: int) -> bool:
-        """Whether an index on it would take too long to be made at once."""
+        """Return whether the table has too many rows to index in one blocking statement."""
         return self._state.row(f"SELECT 1 FROM t{table} LIMIT 1 OFFSET {self.large_rows}") is not None
 
     def begin(self, table: Table, name: str, statement: str) -> None:
-        """Make an index without rows, within a batch; `statement` is the one that would make it at once."""
+        """Create the index of a CREATE INDEX `statement` empty, for backfilling. Call inside a write transaction."""
         run = self._state.run
         place = f" ON t{table.oid} "
         assert place in statement, "it is an index of that table"
@@ -115,16 +112,16 @@ class Filling:
         self.on_begun()
 
     def is_whole(self, name: str) -> bool:
-        """Whether there is an index of this name that has all rows."""
+        """Return whether this SQLite index exists and is fully built."""
         row = self._state.row("SELECT sql FROM sqlite_schema WHERE type = 'index' AND name = ?", (name,))
         return row is not None and not str(row[0]).endswith(_ALL)
 
     def rename(self, name: str, now: str, statement: str) -> None:
-        """Have this index be another one on the same, within a batch; `statement` is the one that would make that."""
+        """Give an index a new name and CREATE statement on the same key, without a rebuild. Call in a transaction."""
         edit_schema(self._state, name, name=now, sql=statement)
 
     def first(self) -> Unfilled | None:
-        """The next one to be filled; None: all indexes are whole."""
+        """Return the next index to backfill, or None if all are complete."""
         row = self._state.row(_UNFILLED)
         if row is None:
             return None
@@ -145,44 +142,43 @@ class Filling:
         return self._openings, self._begun.get(name, 0)
 
     def is_there(self, index: Unfilled) -> bool:
-        """Whether it still has what it was given."""
+        """Return whether a backfill can continue: the index was not dropped or recreated, nor the file reopened."""
         found = self._state.row("SELECT 1 FROM sqlite_schema WHERE name = ?", (index.name,))
         return found is not None and index.begun == self._which(index.name)
 
     @contextmanager
     def wide(self) -> Iterator[None]:
-        """While rows are given to indexes, more pages are kept; and beyond that, if it is left during a batch."""
+        """Enlarge the page cache during a backfill. It stays large if a write transaction is open at the end."""
         connection = self._state.connection
         connection.pragma("cache_size", -(CACHE_BYTES // 1024))
         try:
             yield
         finally:
-            if not self._state.is_changing:  # else the thread of a COMMIT may have the connection
+            if not self._state.is_changing:  # otherwise a thread may be using the connection to COMMIT
                 with suppress(apsw.ConnectionClosedError):  # the file was closed meanwhile
                     connection.pragma("cache_size", -(sealed_sqlite.CACHE_BYTES // 1024))
                     connection.execute("PRAGMA shrink_memory")
 
     def sort(self, index: Unfilled, after: int) -> Callable[[], Sequence[int]]:
-        """What finds, in a thread, the numbers of the next rows in the index's order; none: there are no more.
+        """Return a job for a thread that finds the next row ids to backfill, in index order; none when done.
 
         Args:
-            index: That they are for.
-            after: The highest number of those before; at first `FIRST`.
+            after: The highest row id of the previous run, or `FIRST` at the start.
         """
         return partial(_sorted, self._state.view(), index, after)
 
     def fill(self, index: Unfilled, rows: Sequence[int]) -> None:
-        """Give it these rows, within a batch. Those that it has already stay."""
+        """Add these rows to the index, unless it has them already. Call inside a write transaction."""
         text = f"UPDATE t{index.table} SET _stamp = _stamp WHERE _id = ?"
         self._state.run_each(text, ((row,) for row in rows))
 
     def has_rows_in_gap(self, index: Unfilled) -> bool:
-        """Whether `narrow_gap` has something to do."""
+        """Return whether an expression index still has rows to backfill with `narrow_gap`."""
         gap = _gap_of(self._statement(index.name))
         return bool(gap and self._state.row(f"SELECT 1 FROM t{index.table} WHERE _id BETWEEN ? AND ?", gap))
 
     def narrow_gap(self, index: Unfilled, count: int) -> None:
-        """Give it so many rows of its gap, fewer if they are heavy; within a batch."""
+        """Backfill the next `count` rows of an expression index, fewer if they are large. Call in a transaction."""
         statement = self._statement(index.name)
         gap = _gap_of(statement)
         assert gap is not None, "it is on expressions"
@@ -196,20 +192,20 @@ class Filling:
         self._state.run(negate, (gap[0], last))
 
     def finish(self, index: Unfilled) -> None:
-        """It has all rows: queries go by it from now on. Within a batch."""
-        while self.has_rows_in_gap(index):  # new ones, with the numbers of some that were deleted
+        """Mark a backfilled index as complete, so that queries can use it. Call inside a write transaction."""
+        while self.has_rows_in_gap(index):  # new rows that reuse the ids of deleted ones
             self.narrow_gap(index, LARGE_ROWS)
         edit_schema(self._state, index.name, sql=whole(self._statement(index.name)))
 
     def rest(self) -> None:
-        """If all indexes are whole, a row that one of them lacks is damage again."""
+        """Turn `writable_schema` off if all indexes are complete, so that a missing entry is again corruption."""
         assert not self._state.is_changing, "a rollback could bring back one that is not"
         if self._state.row(_UNFILLED) is None:
             self._state.connection.pragma("writable_schema", False)
 
 
 def whole(statement: str) -> str:
-    """The statement for an index with all rows, from that of one that lacks some."""
+    """Remove the temporary backfill condition from a CREATE INDEX statement."""
     return _ADDED.sub("", statement)
 
 

@@ -1,4 +1,4 @@
-"""Which entry has changed a table's rows last. It changes with each of them, and is written down once for a batch."""
+"""Tracks the Raft index of each table's last row change. It is written once per SQLite transaction, not per entry."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from consensus.fsm.sqlite_state import SqliteState
 
 
 class LastChanges:
-    """The table `changed`, with what this batch is to write there."""
+    """The Raft index of each table's last row change: the `changed` table, plus updates buffered until commit."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
@@ -17,20 +17,20 @@ class LastChanges:
         state.before_commit(self._write)
 
     def note(self, tables: Iterable[int], entry: int) -> None:
-        """This entry was applied, and has changed rows of these."""
+        """Record that the Raft entry at index `entry` changed rows of these tables."""
         self._look()
         for table in tables:
             self._new[table] = entry
 
     def of(self, table: int) -> int:
-        """The last one; 0: there is no such table."""
+        """Return the Raft index of the table's last row change, or 0 if the table does not exist."""
         self._look()
         row = self._state.row("SELECT entry FROM changed WHERE oid = ?", (table,))
-        # Not by `_new` alone: that still has a table which this batch has dropped, and other nodes have other batches.
+        # `_new` alone would be nondeterministic: it keeps tables dropped in this batch, and batches differ by node.
         return self._new.get(table, row[0]) if row is not None and isinstance(row[0], int) else 0
 
     def _look(self) -> None:
-        if self._generation != self._state.generation:  # that batch came to nothing
+        if self._generation != self._state.generation:  # the batch was rolled back
             self._generation = self._state.generation
             self._new.clear()
 

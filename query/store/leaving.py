@@ -1,8 +1,8 @@
-"""Tables and indexes that go: a large one gives its pages back bit by bit, for SQLite's DROP looks at each of them.
+"""Drops large tables and indexes incrementally, because SQLite's DROP visits every page.
 
-Until then it lies there under another name, which nobody knows. An index lies there as a table: its tree is that of a
-table WITHOUT ROWID whose primary key is the index's columns and the row's number. Such a key should hold no NULL, and
-`integrity_check` says so while one is left; but `IS` finds it, and VACUUM copies the tree as it is.
+The object gets a hidden name, and its rows are deleted in the background. An index is redeclared as a WITHOUT ROWID
+table whose primary key is the index's columns and the row id, which has the same b-tree. `integrity_check` reports
+NULLs in such a key while any remain, but `IS` finds them, and VACUUM copies the b-tree unchanged.
 
 Source: sqlite.org/imposter.html, section 2.
 """
@@ -18,27 +18,27 @@ from query.store.schema_edits import edit_schema
 from query.store.weights import rows_of_a_step
 
 LARGE_ROWS = 1_000
-"""A table with fewer is dropped at once, unless they are heavy."""
+"""A table with fewer rows is dropped immediately rather than in the background, unless its rows are large."""
 
 ROWS_AT_ONCE = 100
 KEYS_AT_ONCE = 500
 
 _INDEX = f"{LEAVING}_index"
-"""An older program that is given a copy looks for a digit behind `LEAVING`, and leaves these alone."""
+"""The name prefix of dropped indexes that await deletion. Older versions expect a digit after `LEAVING` and skip it."""
 
 _FIRST = f"SELECT name FROM sqlite_schema WHERE type = 'table' AND name GLOB '{LEAVING}*' LIMIT 1"
 
 
 class Leaving:
-    """Such tables and indexes of a state."""
+    """Drops tables and indexes, leaving the contents of large ones to be deleted in the background."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
         self.on_begun: Callable[[], None] = lambda: None
-        """Called when there is another one."""
+        """Called when a dropped table or index is queued for background deletion."""
 
     def drop(self, name: str) -> None:
-        """Have this table go, with its indexes; the names are free from now on. Within a batch."""
+        """Drop a table and its indexes, freeing their names immediately. Call inside a write transaction."""
         run = self._state.run
         if not self._is_large(name):
             run(f"DROP TABLE {name}")
@@ -50,7 +50,7 @@ class Leaving:
         self.on_begun()
 
     def drop_index(self, name: str) -> None:
-        """Have this index go, if it is there; the name is free from now on. Within a batch."""
+        """Drop an index if it exists, freeing its name immediately. Call inside a write transaction."""
         row = self._state.row("SELECT tbl_name FROM sqlite_schema WHERE type = 'index' AND name = ?", (name,))
         if row is None:
             return
@@ -66,20 +66,20 @@ class Leaving:
         self.on_begun()
 
     def _free_name(self, prefix: str) -> str:
-        """The number of its first page would not do: in a copy of the file another one may have that."""
+        """Return an unused name with this prefix. The root page number would not stay unique in a copy of the file."""
         found = self._state.rows("SELECT name FROM sqlite_schema WHERE name GLOB ?", (f"{prefix}*",))
         taken = {name for (name,) in found}
         return next(name for number in count() if (name := f"{prefix}{number}") not in taken)
 
     def empty(self, name: str) -> None:
-        """Have all rows of a table go. Within a batch."""
+        """Truncate a table. Call inside a write transaction."""
         if not self._is_large(name):
             self._state.run(f"DELETE FROM {name}")
             return
         made = "SELECT sql FROM sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type DESC, name"
         statements = [str(sql) for (sql,) in self._state.rows(made, (name,))]
         self.drop(name)
-        for statement in statements:  # the table's own comes first
+        for statement in statements:  # CREATE TABLE comes first
             self._state.run(statement)
 
     def _is_large(self, name: str) -> bool:
@@ -87,12 +87,12 @@ class Leaving:
         return self._state.row(f"SELECT 1 FROM {name} LIMIT 1 OFFSET {count}") is not None
 
     def first(self) -> str | None:
-        """The next one to be rid of; None: there is none."""
+        """Return the name of the next dropped table or index that awaits deletion, or None."""
         row = self._state.row(_FIRST)
         return None if row is None else str(row[0])
 
     def remove_some(self, name: str) -> None:
-        """Some of its rows, or the table once it has none. Within a batch."""
+        """Delete some rows of a dropped table, or the table itself once it is empty. Call in a write transaction."""
         if name.startswith(_INDEX):
             self._remove_keys(name)
             return

@@ -12,7 +12,7 @@ from query.store.entries import SQL
 from query.store.refusals import stale
 
 ADVISORY_LEVEL = 20
-"""Adds advisory locks and transaction ids."""
+"""The cluster feature level that adds advisory locks and transaction ids."""
 
 FIRST_ID = 3
 """PostgreSQL reserves the lower transaction ids."""
@@ -27,10 +27,10 @@ _CREATE_IDS = "CREATE TABLE IF NOT EXISTS transaction_ids (id INTEGER PRIMARY KE
 @SQL.message("sql.lock-leases")
 @dataclass(frozen=True, slots=True)
 class SetLeases:
-    """Revokes all leases that it does not keep, and reserves transaction ids. Its result is the first of those.
+    """Revokes all advisory-lock leases not in `kept`, adds new ones, and reserves transaction ids.
 
-    Keeping a revoked lease does not restore it. So all valid leases are of one lock manager, even if the entry of a
-    former leader arrives late.
+    Keeping a revoked lease does not restore it. So all valid leases belong to one lock manager, even if a former
+    leader's entry arrives late. The result is the first reserved id.
     """
 
     kept: tuple[int, ...]
@@ -39,7 +39,7 @@ class SetLeases:
 
 
 def set_leases(state: SqliteState, entry: SetLeases) -> str:
-    """Apply the entry, and return its result."""
+    """Apply a `SetLeases` entry, and return the first transaction id that it reserves."""
     state.run(_CREATE_LEASES)
     state.run(_CREATE_IDS)
     revoked = [row for row in state.rows("SELECT lease FROM lock_leases") if row[0] not in entry.kept]
@@ -51,7 +51,7 @@ def set_leases(state: SqliteState, entry: SetLeases) -> str:
 
 
 def check_lease(state: SqliteState, lease: int) -> None:
-    """Refuse a commit whose lease was revoked. The commit names it as a `TableRead` of the negative number."""
+    """Refuse a commit whose advisory-lock lease was revoked. Commits carry the negated lease as a `TableRead`."""
     state.run(_CREATE_LEASES)
     if state.row(IS_VALID, (lease,)) is None:
         raise stale("The session's advisory locks were lost.")

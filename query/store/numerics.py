@@ -1,31 +1,31 @@
-"""How numeric lies in a column, so that SQLite compares it, and no digit of it is lost.
+"""Lossless storage formats for `numeric` that SQLite can compare.
 
-numeric(p, s) with at most 18 digits is a whole number, scaled by 10^s: 12.50 is 1250. All others are *keys*: text that
-sorts as the numbers do, and ends with how many digits stand behind the point.
+numeric(p, s) with at most 18 digits is an integer scaled by 10^s: 12.50 is 1250. Every other numeric is a *sort key*:
+text that sorts in numeric order and ends with the number of decimal places.
 
     3 500002 125 "     12.50
-    |    |    |  scale, 2, in signs that sort before all others: without them equal numbers have equal keys
-    |    |    digits, without zeros at either end
-    |    where the point is: 0.125 times 10^2
-    what it is: 0 -Infinity, 1 negative, 2 zero, 3 positive, 4 Infinity, 5 NaN
+    |    |    |  scale (2), in characters that sort first; without them, equal numbers have equal keys
+    |    |    digits, without leading or trailing zeros
+    |    exponent: 0.125 times 10^2
+    class: 0 -Infinity, 1 negative, 2 zero, 3 positive, 4 Infinity, 5 NaN
 
-Of a negative number all digits are turned around, 9 for 0, and `~` comes behind them: it sorts behind all digits.
+A negative number's exponent and digits are in nines' complement, followed by `~`, which sorts after all digits.
 """
 
 from __future__ import annotations
 
 NAN = "NaN"
 SCALED_DIGITS_MAX = 18
-"""What fits into 64 bits, whatever the digits are."""
+"""The highest `numeric` precision that always fits in a 64-bit integer."""
 
 SCALE_SIGNS = ' !"#$%&()*'
-"""For 0 to 9."""
+"""The characters that encode the digits 0 to 9 of the scale at the end of a numeric sort key."""
 
 _NO_NUMBERS = {"-Infinity": "0", "Infinity": "4", NAN: "5"}
 _NO_KEYS = {key: text for text, key in _NO_NUMBERS.items()}
 
 _POWERS_FROM = 500_000
-"""Added to the power, so that it has six digits. PostgreSQL has 131,072 of them before the point, 16,383 behind it."""
+"""The bias that gives every exponent six digits. PostgreSQL allows 131,072 digits before the point and 16,383 after."""
 
 _POWER = slice(1, 7)
 _TO_SIGNS = str.maketrans("0123456789", SCALE_SIGNS)
@@ -34,9 +34,9 @@ _TURNED = str.maketrans("0123456789", "9876543210")
 
 
 def scale_of(typmod: int) -> int | None:
-    """By how many digits the numbers of such a column are scaled; None: they are keys.
+    """Return a numeric column's scale if it is stored as a scaled integer, or None if it is stored as a sort key.
 
-    Source: PostgreSQL 15, `numeric.c`: the precision above, the scale in 11 bits, which has a sign.
+    Source: PostgreSQL 15, `numeric.c`: a typmod has the precision in its high bits, and a signed 11-bit scale.
     """
     if typmod < 4 or (typmod - 4) >> 16 > SCALED_DIGITS_MAX:
         return None
@@ -44,7 +44,7 @@ def scale_of(typmod: int) -> int | None:
 
 
 def scaled(text: str, scale: int) -> int | str:
-    """A number as PostgreSQL prints it, rounded to the scale before, as a whole one; NaN stays a text."""
+    """Convert numeric text, already rounded to `scale`, to an integer scaled by 10^scale. NaN stays text."""
     whole, _, fraction = text.partition(".")
     if len(fraction) == scale and text != NAN:
         return int(whole + fraction)
@@ -58,7 +58,7 @@ def scaled(text: str, scale: int) -> int | str:
 
 
 def unscaled(value: int | str, scale: int) -> str:
-    """What `scaled` was given, as PostgreSQL prints it in a column of this scale."""
+    """Convert a scaled integer back to numeric text, as PostgreSQL prints it at this scale."""
     if isinstance(value, str):
         return value
     if scale <= 0:
@@ -68,7 +68,7 @@ def unscaled(value: int | str, scale: int) -> str:
 
 
 def key_of(text: str) -> str:
-    """The key of a number as PostgreSQL prints it."""
+    """Encode numeric text as a sort key: a string that sorts in numeric order."""
     if text in _NO_NUMBERS:
         return _NO_NUMBERS[text]
     is_negative = text[0] == "-"
@@ -82,7 +82,7 @@ def key_of(text: str) -> str:
 
 
 def text_of(key: str) -> str:
-    """The number that `key_of` was given."""
+    """Decode a sort key from `key_of` back to numeric text."""
     if key in _NO_KEYS:
         return _NO_KEYS[key]
     bare = key.rstrip(SCALE_SIGNS)
@@ -93,7 +93,7 @@ def text_of(key: str) -> str:
     if bare[0] == "1":
         sign, bare = "-", bare[:-1].translate(_TURNED)
     power, digits = int(bare[_POWER]) - _POWERS_FROM, bare[_POWER.stop :]
-    digits = digits.ljust(power + scale, "0")  # all that are shown, without zeros at the front
+    digits = digits.ljust(power + scale, "0")  # all displayed digits, without leading zeros
     if not scale:
         return sign + digits
     digits = digits.rjust(scale + 1, "0")

@@ -1,7 +1,7 @@
-"""The stored tables and indexes that a definition asks for, as statements for SQLite.
+"""Generates the SQLite DDL for the catalog's tables and indexes.
 
-All follows from definitions alone: what has to be done is the difference between what the old one asks for and what the
-new one does. An index is called `k` and the number of its key, `f` and that of a foreign key, `i` and its own.
+The statements depend only on the definitions, so a schema change is the difference between the old and new statements.
+An index is named `k<oid>` for a primary or unique key, `f<oid>` for a foreign key, and `i<oid>` for CREATE INDEX.
 """
 
 from __future__ import annotations
@@ -13,36 +13,36 @@ from query.store.columns import compared, named, stored_type
 
 
 def create_table(table: Table) -> str:
-    """An empty one, without its indexes."""
+    """Return the table's SQLite CREATE TABLE statement, without indexes."""
     return _create(f"t{table.oid}", table)
 
 
 def create_like(name: str, table: Table) -> str:
-    """The same under another name."""
+    """Return a CREATE TABLE statement for a SQLite table called `name` with the columns of `table`."""
     return _create(name, table)
 
 
 def new_columns(old: Table, new: Table) -> list[str]:
-    """What gives the stored table its new columns. One that is dropped keeps its place and its values."""
+    """Return the ALTER TABLE statements that add new columns. A dropped column keeps its position and values."""
     added = new.columns[len(old.columns) :]
     return [f"ALTER TABLE t{new.oid} ADD COLUMN c{column.number} {stored_type(column)}" for column in added]
 
 
 def kept_columns(old: Table, new: Table) -> list[str]:
-    """What a table that is written anew takes from the old one."""
+    """Return the SQLite columns that a table rewrite copies unchanged."""
     same = (was for was, now in zip(old.columns, new.columns, strict=False) if not _is_other(was, now))
     return ["_id", "_stamp", *(f"c{column.number}" for column in same)]
 
 
 def is_rewritten(old: Table, new: Table) -> bool:
-    """Whether columns have other forms: then the stored table is written anew, and its indexes are made anew."""
+    """Return whether a column's storage type or comparison changed, which rebuilds the table and its indexes."""
     return any(_is_other(was, now) for was, now in zip(old.columns, new.columns, strict=False))
 
 
 def indexes_of(table: Table) -> dict[str, str]:
-    """By name, the statements that make those of its keys, and of its foreign keys.
+    """Return the CREATE INDEX statements for the table's primary, unique and foreign keys, by index name.
 
-    Whoever deletes a row has to look for others that refer to it: without an index, in all of them.
+    Foreign keys are indexed because deleting a referenced row would otherwise scan the referencing table.
     """
     found = {f"k{key.oid}": _index("UNIQUE INDEX", f"k{key.oid}", table, key.columns) for key in table.keys}
     keys = {key.columns for key in table.keys}
@@ -53,7 +53,7 @@ def indexes_of(table: Table) -> dict[str, str]:
 
 
 def create_index(index: Index, table: Table) -> str:
-    """The statement for one that CREATE INDEX has made; "": SQLite cannot have it, and statements do without."""
+    """Return the SQLite statement for a user's index, or "" if SQLite cannot build it and queries run without it."""
     parts = [_part(part, table) for part in index.parts]
     if isinstance(index, UnbuiltIndex) or not all(parts) or (index.where and not index.stored_where):
         return ""
@@ -63,12 +63,12 @@ def create_index(index: Index, table: Table) -> str:
 
 
 def place_of(statement: str) -> str:
-    """What such a statement makes an index on: the table, its columns, and which of its rows."""
+    """Return the part of a CREATE INDEX statement after ON: the table, key and predicate."""
     return statement.partition(" ON ")[2]
 
 
 def order_of(name: str, table: Table, indexes: Iterable[Index]) -> str:
-    """What an index of this table is ordered by; `indexes` are those that CREATE INDEX has made on it."""
+    """Return the named SQLite index's key as an ORDER BY list. `indexes` are the table's user-created indexes."""
     for index in indexes:
         if name == f"i{index.oid}":
             return ", ".join(_part(part, table) for part in index.parts)
@@ -95,5 +95,5 @@ def _index(kind: str, name: str, table: Table, numbers: tuple[int, ...]) -> str:
 
 
 def _is_other(was: Column, now: Column) -> bool:
-    is_compared_otherwise = now.canonical and compared(was, "") != compared(now, "")  # older entries stay as applied
+    is_compared_otherwise = now.canonical and compared(was, "") != compared(now, "")  # old entries must replay alike
     return not now.dropped and (stored_type(was) != stored_type(now) or is_compared_otherwise)

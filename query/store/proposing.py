@@ -1,4 +1,4 @@
-"""How an entry about the SQL tables gets into the ledger."""
+"""Proposes SQL entries to the cluster's Raft log, after checking that all nodes support them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _FEATURES = {
 def propose_soon(
     ledger: Ledger, entry: bytes, *, deadline: float, level: int, tell: Callable[[Committed | FreecloudError], None]
 ) -> None:
-    """As `propose` for whoever has no task: `tell` is called, maybe before this returns."""
+    """Propose a SQL entry without waiting. `tell` receives the result or error, possibly before this returns."""
 
     def give(outcome: Outcome) -> None:
         told: Committed | FreecloudError
@@ -39,11 +39,11 @@ def propose_soon(
 
 
 async def propose(ledger: Ledger, entry: bytes, *, deadline: float, level: int = FEATURE_LEVEL) -> Committed:
-    """Have an entry of `entries` applied, exactly once; the `detail` is what applying it has decided.
+    """Commit a SQL entry through Raft, exactly once. The result's `detail` is the output of applying it.
 
     Raises:
         RefusedError: `feature.behind`: some nodes are too old; nothing was proposed.
-        FreecloudError: As `Ledger.propose`; what was refused is an `SqlError` only to a session (`refusals.sql_error`).
+        FreecloudError: As `Ledger.propose`. Sessions convert a refusal with `query.store.refusals.sql_error`.
     """
     _check(ledger, level)
     return await ledger.propose(ForPart(PART, entry), deadline=deadline)

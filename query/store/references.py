@@ -1,13 +1,13 @@
-"""Foreign keys, looked at when all of an entry is done: PostgreSQL would have looked at some of them earlier.
+"""Checks foreign keys after all of an entry's changes are applied. PostgreSQL would check some of them earlier.
 
-Rows that come must find what they refer to. Of rows that go, or change what others refer to, the keys are noted: in the
-end each of them is there again, or nobody refers to it.
+An inserted or updated row must have its parent. The keys of deleted or updated parent rows are recorded, and at the end
+each must exist again or be unreferenced.
 
-Of a key that is NOT VALID a row may keep the values that it had. An entry that redefines one of its two tables does not
-say which rows came before that, so there the proposer's own look has to do, until VALIDATE CONSTRAINT looks at all.
+Under a NOT VALID foreign key, a row may keep its old values. An entry that redefines either table does not say which
+rows predate the change, so the proposing session's own check must suffice until VALIDATE CONSTRAINT checks all rows.
 
-The store may lack old rows of a sharded table. A commit brings the parents of the references that it writes. A
-reference that stays as it was needs none, and a new foreign key to such a table is verified by the session.
+The store may lack old rows of a sharded table, so a commit carries the parents of the references that it writes. An
+unchanged reference needs none, and the session verifies a new foreign key to such a table.
 """
 
 from __future__ import annotations
@@ -24,26 +24,25 @@ from query.store.refusals import NotApplied, stale
 from query.types import Value
 
 Keys = dict[tuple[Value, ...], None]
-"""In the order in which they were met, so that every node tells of the same one."""
+"""An insertion-ordered set of key values, so that every node reports the same violation."""
 
 Runs = list[tuple[int, int]]
-"""Numbers of rows: from, and to."""
+"""Inclusive ranges of row ids, as (first, last)."""
 
 NO_ACTIONS = ("a", "r")
-"""What else a foreign key asks for is planned by whoever changes a row, from what he sees."""
+"""The codes of NO ACTION and RESTRICT. The session performs all other referential actions on the rows that it sees."""
 
 ROWS_AT_ONCE = 1000
-"""In a step of what takes long: some milliseconds."""
+"""Rows processed per step of a long-running entry, which takes a few milliseconds."""
 
 ALL = (-(2**63), 2**63 - 1)
 
 
 class References:
-    """Those that one entry could break.
+    """Collects the row changes of one Raft entry that could violate foreign keys, and checks them at its end.
 
     Args:
-        state, catalog: Where the tables are.
-        is_partial: Returns whether the store lacks rows of a table; None: it has all.
+        is_partial: Returns whether the store lacks rows of a sharded table. None if all tables are complete.
     """
 
     def __init__(self, state: SqliteState, catalog: Catalog, is_partial: Callable[[int], bool] | None = None) -> None:
@@ -54,10 +53,11 @@ class References:
         self._coming: dict[tuple[int, int], tuple[Table, ForeignKey, Runs]] = {}
         self._leaving: dict[tuple[int, int, str], tuple[Table, ForeignKey, Keys]] = {}
         self._redefined: tuple[int, ...] = ()
-        self._before: dict[tuple[int, Value], tuple[Value, ...]] = {}  # by a key that `_may_stay`, and row
+        # old values by foreign key and row; see `_may_stay`
+        self._before: dict[tuple[int, Value], tuple[Value, ...]] = {}
 
     def note_redefined(self, table: Table) -> None:
-        """It has another definition."""
+        """Record that the entry changes this table's definition."""
         self._redefined += (table.oid,)
 
     def _is_passed_over(self, table: Table, foreign: ForeignKey) -> bool:
@@ -67,7 +67,7 @@ class References:
         return self._is_partial is not None and self._is_partial(foreign.target)
 
     def _may_stay(self, table: Table, foreign: ForeignKey) -> bool:
-        """Return whether a row may keep the values that it had, although the store has no such parent."""
+        """Return whether an unchanged reference may lack a local parent: the key is NOT VALID or the parent sharded."""
         return foreign.oid in table.not_valid or self._lacks_parents(foreign)
 
     def _note_before(self, table: Table, rows: Runs, changed: Sequence[int]) -> None:
@@ -79,17 +79,17 @@ class References:
                     self._before.setdefault((foreign.oid, row[0]), row[1:])
 
     def note_new(self, table: Table, foreign: ForeignKey) -> None:
-        """A table that has rows gets a foreign key."""
+        """Record a foreign key added to an existing table, so that all its rows are checked."""
         self._new += (foreign.oid,)
         self._note(table, foreign, [ALL])
 
     def note_emptied(self, table: Table) -> None:
-        """All rows are about to go."""
+        """Record that the table is about to be truncated, so that all referencing rows are checked."""
         for other, foreign in self._catalog.referring(table.oid):
             self._note(other, foreign, [ALL])
 
     def note_coming(self, table: Table, columns: Sequence[int], rows: Runs) -> None:
-        """These have come, or have changed in these columns."""
+        """Record rows that were inserted, or updated in `columns`, so that their foreign keys are checked."""
         for foreign in table.foreign_keys:
             if not set(foreign.columns).isdisjoint(columns):
                 self._note(table, foreign, rows)
@@ -98,7 +98,7 @@ class References:
         self._coming.setdefault((table.oid, foreign.oid), (table, foreign, []))[2].extend(rows)
 
     def note_leaving(self, table: Table, rows: Runs, changed: Sequence[int] | None = None) -> None:
-        """These are about to go, or to change in these columns."""
+        """Record the referenced keys of rows that are about to be deleted, or updated in the `changed` columns."""
         if changed and (table.not_valid or self._is_partial):
             self._note_before(table, rows, changed)
         for other, foreign in self._catalog.referring(table.oid):
@@ -113,10 +113,10 @@ class References:
                 )
 
     def check(self) -> Iterator[None]:
-        """See that each row refers to one that is there, some in each step.
+        """Check the foreign keys that the recorded changes affect, yielding between steps.
 
         Raises:
-            NotApplied: One does not.
+            NotApplied: A row references a missing parent.
         """
         for table, foreign, rows in self._coming.values():
             if self._is_passed_over(table, foreign) or (foreign.oid in self._new and self._lacks_parents(foreign)):
@@ -143,14 +143,14 @@ class References:
                 if number % ROWS_AT_ONCE == 0:
                     yield
                 if None not in key and not self._state.row(there, key) and self._state.row(here, key):
-                    if action not in NO_ACTIONS:  # the row would have gone, or changed, had it been there by then
+                    if action not in NO_ACTIONS:  # the session would have cascaded to this row if it had seen it
                         raise stale(f'A row of "{table.name}" refers to one that was changed.')
                     raise _still_referenced(table, foreign, target, key)
 
     def _in_steps(self, table: Table, rows: Runs) -> Iterator[tuple[int, int]]:
         for first, last in rows:
             if (first, last) == ALL:
-                # Asked for both at once, SQLite reads all rows.
+                # With min and max in the same SELECT, SQLite would scan the table.
                 found = self._state.row(f"SELECT (SELECT min(_id) FROM t{table.oid}), max(_id) FROM t{table.oid}")
                 assert found is not None, "a minimum has a row"
                 if not isinstance(found[0], int) or not isinstance(found[1], int):
@@ -161,7 +161,7 @@ class References:
 
 
 def runs(rows: Iterable[int]) -> Runs:
-    """These numbers of rows, those that follow each other together."""
+    """Merge row ids into sorted, inclusive ranges of consecutive ids."""
     found: Runs = []
     first = last = None
     for row in sorted(rows):
@@ -174,7 +174,7 @@ def runs(rows: Iterable[int]) -> Runs:
 
 
 def _lost(table: Table, foreign: ForeignKey, target: Table) -> str:
-    """The statement that finds, in a run of rows, number and key of the first that refers to nothing."""
+    """Return a query for the id and key of the first row in an id range that violates the foreign key."""
     own = named(table, foreign.columns)
     listed = ", ".join(f"t.c{column.number}" for column in own)
     same = " AND ".join(
@@ -190,7 +190,7 @@ def _lost(table: Table, foreign: ForeignKey, target: Table) -> str:
 
 
 def _with_key(table: Table, numbers: tuple[int, ...]) -> str:
-    """The statement that finds a row of this key."""
+    """Return a query that tests whether a row has given values in these columns."""
     same = " AND ".join(
         f"{compared(column, f'c{column.number}')} = {compared(column, '?')}" for column in named(table, numbers)
     )

@@ -1,6 +1,6 @@
-"""What the store refuses, in PostgreSQL's words: programs compare them.
+"""The errors with which the SQL store refuses an entry. They use PostgreSQL's wording, because clients match on it.
 
-A refusal is a result of the ledger, the same on every node, with the code `sql.` and the SQLSTATE.
+A refusal is the result of a Raft entry and is identical on every node. Its code is `sql.` followed by the SQLSTATE.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from query.limits import Limit
 CODE = "sql."
 
 DETAIL_MAX = 10_000
-"""Letters. It shows values, of any length; and a result of the ledger that is too long to be read stops the leader."""
+"""The most characters in an error's detail, which may quote long values. An oversized Raft result stops the leader."""
 
 BUFFER_FULL = "the buffer of sharded tables is full"
 TRANSACTION_TOO_LARGE = "transaction is too large for sharded tables"
@@ -61,7 +61,7 @@ _WORDING = (
 
 
 class NotApplied(Exception):
-    """Ends an entry that cannot be applied, and takes back what it has done so far; it never leaves the store."""
+    """Aborts and rolls back a Raft entry that cannot be applied. The store catches it and returns a refusal."""
 
     def __init__(self, sqlstate: str, what: str, detail: str = "") -> None:
         super().__init__(what)
@@ -71,12 +71,12 @@ class NotApplied(Exception):
 
 
 def stale(what: str) -> NotApplied:
-    """Something is not as it was when this was computed: it has to be computed again."""
+    """Return a serialization failure (40001): the transaction's inputs have changed, and it must be retried."""
     return NotApplied("40001", "could not serialize access due to concurrent update", what)
 
 
 def sql_error(error: FreecloudError) -> FreecloudError:
-    """What a session raises for a proposal that was refused; other errors are as they are."""
+    """Convert the store's refusal of an entry to an `SqlError` for the client. Return other errors unchanged."""
     if not error.stable_code.startswith(CODE):
         return error
     found = _CONSTRAINT.search(error.what) if error.stable_code.startswith(f"{CODE}23") else None
@@ -90,7 +90,7 @@ def sql_error(error: FreecloudError) -> FreecloudError:
 
 
 def is_buffer_full(error: FreecloudError) -> bool:
-    """Return whether a commit was refused only until the holders of shards have caught up."""
+    """Return whether a commit was refused because too many sharded rows await copying to their shards' nodes."""
     return error.what == BUFFER_FULL
 
 

@@ -1,7 +1,7 @@
-"""Rows of the stored tables, changed as an entry says: each only if it is still the one that was read.
+"""Applies an entry's row changes, checking that each row is unchanged since the transaction read it.
 
-Deleted rows go first, then others change, then new ones come: so a key that is free in the end is never taken on the
-way. Where changed rows pass keys on to each other, they all go, and come again.
+Deletes run first, then updates, then inserts, so that a freed unique key causes no temporary conflict. Updated rows
+that exchange unique keys are deleted and reinserted.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from query.store.refusals import stale
 from query.store.unique_keys import taken
 
 Rows = list[list[Any]]
-"""As msgpack has them."""
+"""Rows decoded from msgpack, each a list of values."""
 
 TEXTS_KEPT = 1000
 
 
 @dataclass(frozen=True, slots=True)
 class KnownTable:
-    """What follows from a table's definition, and from those that refer to it; both are read anew when one changes."""
+    """Cached facts about a table's unique keys, foreign keys and sharding. Recomputed when the catalog changes."""
 
     table: Table
     is_alone: bool
@@ -44,17 +44,17 @@ class Buffer(Protocol):
     """The bookkeeping of a sharded table, whose stored table has only the recently changed rows."""
 
     def truncate(self) -> Iterator[None]:
-        """Invalidate all rows that the holders have."""
+        """Invalidate all of the table's rows on the shard nodes."""
 
     def take_ids(self, count: int) -> int:
-        """Reserve numbers for new rows, and return the first."""
+        """Reserve `count` consecutive row ids, and return the first."""
 
     def mark(self, rows: Runs) -> None:
         """Record that these rows were just inserted, updated or deleted."""
 
 
 class RowTables:
-    """Changes rows, within a batch of the state."""
+    """Applies row changes to the SQLite tables, inside the caller's write transaction."""
 
     def __init__(self, state: SqliteState, catalog: Catalog, leaving: Leaving) -> None:
         self._state = state
@@ -71,18 +71,18 @@ class RowTables:
         at_once: int,
         buffer: Buffer | None = None,
     ) -> Iterator[None]:
-        """Change the rows of a table, some in each step.
+        """Apply a transaction's row changes to one table, yielding between steps.
 
         Args:
-            table: As it is by now.
-            changes: Computed with this definition.
-            entry: In which they stand.
-            references: Is told what could break a foreign key.
-            at_once: Rows in a step. Those of different steps do not pass keys on to each other: see `vacate`.
-            buffer: For a sharded table.
+            table: The current definition.
+            changes: Must have been computed with that definition.
+            entry: The Raft index of the commit.
+            references: Collects the changes that could violate a foreign key.
+            at_once: Rows per step. Rows in different steps can exchange unique keys only after `vacate`.
+            buffer: The bookkeeping for a sharded table.
 
         Raises:
-            NotApplied: A row is not as it was, or a key is taken.
+            NotApplied: A row changed since it was read, or a unique key is violated.
         """
         if changes.emptied:
             references.note_emptied(table)
@@ -106,7 +106,7 @@ class RowTables:
                 row.append(entry)
             if buffer is None:
                 self._insert(table, changes.columns, rows, _insert_text(table.oid, changes.columns))
-                last = self._state.connection.last_insert_rowid()  # SQLite gives each the next number
+                last = self._state.connection.last_insert_rowid()  # SQLite assigns consecutive ids
             else:
                 first = buffer.take_ids(len(rows))
                 last = first + len(rows) - 1
@@ -118,26 +118,26 @@ class RowTables:
             yield
 
     def insert_numbered(self, table: Table, columns: tuple[int, ...], rows: Rows) -> None:
-        """Insert rows that end with their stamp and their `_id`."""
+        """Insert rows with explicit ids. Each row's values are followed by its version (`_stamp`) and its `_id`."""
         self._insert(table, columns, rows, _numbered_text(table.oid, columns))
 
     def look_at(self, table: Table, seen: RowsSeen) -> None:
-        """Raise NotApplied unless these are as they were."""
+        """Raise `NotApplied` if any share-locked row has changed since it was read."""
         same = "".join(f" AND c{number} IS ?" if number else " AND _stamp = ?" for number in seen.columns)
         for row in msgpack.unpackb(seen.rows):
             if self._state.row(f"SELECT 1 FROM t{table.oid} WHERE _id = ?{same}", row) is None:
                 raise stale("A row was changed, or deleted, since it was read.")
 
     def is_alone(self, table: Table) -> bool:
-        """Return whether it is a whole table that no foreign key is of, or goes to."""
+        """Return whether the table is unsharded and has no foreign keys from or to it."""
         return self._known(table).is_alone
 
     def is_near_shards(self, table: Table) -> bool:
-        """Return whether it is sharded, or joined to a sharded table by a foreign key."""
+        """Return whether the table is sharded, or linked to a sharded table by a foreign key."""
         return self._known(table).is_near_shards
 
     def change(self, table: Table, changes: TableChanges, entry: int) -> None:
-        """The same as `apply`, in one step, for a table that is alone."""
+        """Apply row changes in one step: the fast path of `apply` for unsharded tables without foreign keys."""
         if changes.deleted:
             self._change_each(_delete_text(table.oid), msgpack.unpackb(changes.deleted))
         if changes.updated:
@@ -164,9 +164,10 @@ class RowTables:
         return known
 
     def vacate(self, table: Table, changes: TableChanges, references: References, at_once: int) -> Iterator[None]:
-        """Take the keys from rows that will have others, before `apply`: one of another step may get them.
+        """Set unique columns that will be updated to NULL before `apply`, so that rows can exchange keys across steps.
 
-        NULL may bring a row into a partial index: so whoever changes what its condition speaks of sends its keys, too.
+        NULL may move a row into a partial index, so an update of its predicate's columns must also send its key
+        columns.
         """
         keyed = self._keyed_columns(table) & set(changes.columns)
         for rows in cut(changes.updated if keyed else b"", at_once):
@@ -177,7 +178,7 @@ class RowTables:
             yield
 
     def _keyed_columns(self, table: Table) -> set[int]:
-        """Whose values are part of a unique key; all that an expression may speak of."""
+        """Return the columns in any unique key, or all columns if a unique index has an expression or a predicate."""
         found = {number for key in table.keys for number in key.columns}
         for index in self._catalog.indexes(table.oid):
             if index.unique:
@@ -195,7 +196,7 @@ class RowTables:
         return changed
 
     def _change_keyed(self, table: Table, columns: tuple[int, ...], rows: Rows) -> None:
-        """Change rows, whose keys may be among what changes."""
+        """Update rows. On a unique violation, retry by deleting and reinserting them, in case they exchange keys."""
         text = _update_text(table.oid, columns)
         if self._known(table).keyed.isdisjoint(columns):
             self._change_each(text, rows)
@@ -211,7 +212,7 @@ class RowTables:
 
     def _change_each(self, text: str, rows: Rows) -> None:
         connection = self._state.connection
-        if len(rows) == 1:  # as mostly
+        if len(rows) == 1:  # the common case
             connection.execute(text, rows[0])
             changed = connection.changes()
         else:
@@ -222,7 +223,7 @@ class RowTables:
             raise stale("A row was changed, or deleted, since it was read.")
 
     def _replace(self, table: Table, columns: tuple[int, ...], rows: Rows) -> None:
-        """Change rows that pass keys on to each other."""
+        """Update rows by deleting and reinserting them, which lets them exchange unique keys."""
         every = tuple(column.number for column in table.columns)
         listed = ", ".join(["_id", *(f"c{number}" for number in every)])
         whole = []
@@ -253,7 +254,7 @@ class RowTables:
 
 
 def cut(packed: bytes, at_once: int) -> Iterator[Rows]:
-    """Some rows after the other; the others are not read yet."""
+    """Decode msgpack rows lazily, yielding up to `at_once` at a time."""
     if not packed:
         return
     if at_once == sys.maxsize:  # most entries have a row or two
@@ -289,6 +290,6 @@ def _numbered_text(table: int, columns: Sequence[int]) -> str:
 
 @lru_cache(TEXTS_KEPT)
 def _update_text(table: int, columns: Sequence[int]) -> str:
-    """A row's number and its stamp come first, the new stamp last."""
+    """Return a version-checked UPDATE. Its parameters are the row id, old `_stamp`, values and new `_stamp`."""
     parts = "".join(f"c{number} = ?{place}, " for place, number in enumerate(columns, 3))
     return f"UPDATE t{table} SET {parts}_stamp = ?{len(columns) + 3} WHERE _id = ?1 AND _stamp = ?2"

@@ -1,4 +1,4 @@
-"""Changes of a schema that SQLite has no statement for: `sqlite_schema` is written, and read again.
+"""Edits `sqlite_schema` directly, for schema changes that SQLite has no statement for.
 
 Source: sqlite.org/lang_altertable.html, section 7.
 """
@@ -9,9 +9,9 @@ from consensus.fsm.sqlite_state import SqliteState
 
 
 def edit_schema(state: SqliteState, old_name: str, **columns: str) -> None:
-    """Change the row of a table or an index, within a batch; its pages stay as they are.
+    """Update a table's or index's row in `sqlite_schema` without touching its pages. Call in a write transaction.
 
-    So does `writable_schema`, which no rollback would bring back, and which `filling` relies on.
+    `writable_schema` is restored afterwards, because a rollback would not restore it and index backfills rely on it.
     """
     connection = state.connection
     was_writable = connection.pragma("writable_schema")
@@ -22,4 +22,4 @@ def edit_schema(state: SqliteState, old_name: str, **columns: str) -> None:
         connection.pragma("schema_version", connection.pragma("schema_version") + 1)
     finally:
         connection.pragma("writable_schema", was_writable)
-    state.row("SELECT 1 FROM sqlite_schema")  # else the next statement is compiled while the old name is still taken
+    state.row("SELECT 1 FROM sqlite_schema")  # reload now, or the next statement would still see the old name

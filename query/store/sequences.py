@@ -1,4 +1,4 @@
-"""Where sequences stand. What was taken of one never comes back, whatever becomes of the transaction that took it."""
+"""The stored positions of SQL sequences. Reserved values are never returned, even if their transaction aborts."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from query.store.entries import Reserve, SetSequence
 from query.store.refusals import NotApplied, stale
 
 COUNT_MAX = 1_000_000
-"""Values for one proposer: more than this only wastes them."""
+"""The most sequence values that one entry may reserve. Larger reservations would only waste values."""
 
 OIDS = Sequence(0, 0, "objects", 0, type=0, start=FIRST_OID, increment=1, minimum=FIRST_OID, maximum=2**32 - 1)
-"""Numbers for objects; PostgreSQL's own have four bytes, too."""
+"""The internal sequence that allocates catalog oids, which are 32 bits wide as in PostgreSQL."""
 
 CREATE_SEQUENCES = (
     "CREATE TABLE sequences (oid INTEGER PRIMARY KEY, value INTEGER NOT NULL, is_called INTEGER NOT NULL) STRICT",
@@ -21,21 +21,21 @@ CREATE_SEQUENCES = (
 
 
 class Sequences:
-    """Those of the state, within a batch."""
+    """Updates the positions of SQL sequences, inside the caller's write transaction."""
 
     def __init__(self, state: SqliteState, catalog: Catalog) -> None:
         self._state = state
         self._catalog = catalog
 
     def change(self, old: Sequence | None, new: Sequence | None) -> None:
-        """Begin a new one, or forget one that is gone; another definition leaves it where it stands."""
+        """Initialise a created sequence or delete a dropped one. An altered sequence keeps its position."""
         if old is None and new is not None:
             self._put(new.oid, new.start, is_called=False)
         elif old is not None and new is None:
             self._state.run("DELETE FROM sequences WHERE oid = ?", (old.oid,))
 
     def reserve(self, wanted: Reserve) -> str:
-        """Take the next values, as many as there are before the end; returns the first and the last."""
+        """Reserve a sequence's next values, fewer if it reaches its limit. Return "FIRST LAST"."""
         sequence = self._find(wanted.sequence)
         if not 0 < wanted.count <= COUNT_MAX:
             raise NotApplied("22023", f"{wanted.count} values of a sequence cannot be taken at once")
@@ -51,7 +51,7 @@ class Sequences:
         return f"{first} {last}"
 
     def set(self, wanted: SetSequence) -> None:
-        """Have it stand there."""
+        """Set a sequence's position, as `setval` does."""
         sequence = self._find(wanted.sequence)
         if not sequence.minimum <= wanted.value <= sequence.maximum:
             bounds = f"({sequence.minimum}..{sequence.maximum})"

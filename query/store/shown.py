@@ -1,4 +1,4 @@
-"""Keys as the details of an error show them."""
+"""Formats key values for the DETAIL of constraint violation errors."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ AS_THEY_ARE = frozenset(
 
 
 ENUM_MARK = "\ufdd1"
-"""A Unicode noncharacter."""
+"""Delimits an enum placeholder in an error message. It is a Unicode noncharacter."""
 
 
 def marked(type_: int, stored: Value) -> str:
-    """Write an enum value, or an array of them, for the session to replace with its labels."""
+    """Return an error-message placeholder for an enum value or array, which the session replaces with its labels."""
     assert isinstance(stored, bytes), "both are stored so"
     return f"{ENUM_MARK}{type_}:{stored.hex()}{ENUM_MARK}"
 
 
 def key(names: Iterable[str], values: Iterable[str]) -> str:
-    """`Key (a, b)=(1, 2)`."""
+    """Format column names and values as `Key (a, b)=(1, 2)`."""
     return f"Key ({', '.join(names)})=({', '.join(values)})"
 
 
 def key_of(table: Table, numbers: tuple[int, ...], values: Iterable[Value]) -> str:
-    """The same for these columns of a table."""
+    """Format stored values of these table columns as `Key (a, b)=(1, 2)`."""
     columns = named(table, numbers)
     return key([column.name for column in columns], map(value, columns, values))
 
 
 def value(column: Column | None, stored: Value) -> str:
-    """What lies in this column, or is an expression's, as PostgreSQL prints it."""
+    """Format a stored value as PostgreSQL prints it. `column` is None for the value of an expression."""
     if stored is None:
         return "null"
     if column is None or column.type in AS_THEY_ARE:

@@ -1,4 +1,4 @@
-"""Pieces of transactions that are too large for one entry, until their commit comes, or too long has passed."""
+"""Holds the parts of transactions that are too large for one Raft entry, until they commit or expire."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from query.store.entries import JOINED, SQL, Commit, Fragment, RowImages, Stage,
 from query.store.refusals import NotApplied, stale
 
 KEPT_MS = 10 * 60 * 1000
-"""Without another piece, or the commit. By the leader's clock, which stands in the log."""
+"""How long a large transaction's staged parts are kept after the latest one, by the leader's timestamps in the log."""
 
 STAGED_BYTES_MAX = 4 * 1024 * 1024 * 1024
-"""Of all transactions together."""
+"""The limit on the total size of all uncommitted transactions' staged parts."""
 
 CREATE_STAGED = (
     """CREATE TABLE staged (transaction_id BLOB NOT NULL, number INTEGER NOT NULL, time_ms INTEGER NOT NULL,
@@ -28,13 +28,13 @@ _OLD = "SELECT transaction_id FROM staged GROUP BY transaction_id HAVING max(tim
 
 
 class Staging:
-    """The pieces in the state, within a batch."""
+    """Stores the parts of large transactions until their commit. Use it inside a write transaction."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
 
     def add(self, stage: Stage | StageImages | Fragment, payload: bytes, context: Context) -> None:
-        """Keep a piece, and throw away what was forgotten."""
+        """Store the next part of a large transaction, and discard the parts of expired transactions."""
         for (transaction,) in list(self._state.rows(_OLD, (context.time_ms - KEPT_MS,))):
             assert isinstance(transaction, bytes), "the table is STRICT"
             self.remove(transaction)
@@ -52,21 +52,21 @@ class Staging:
         self._count(len(payload))
 
     def tables(self, transaction: bytes) -> Iterator[TableChanges]:
-        """What the pieces of a transaction say, in their order."""
+        """Yield a transaction's staged row changes in order."""
         for piece in self._pieces(transaction):
             if not isinstance(piece, StageImages):
                 yield from piece.tables
 
     def images(self, transaction: bytes) -> Iterator[RowImages]:
-        """Yield the images among the pieces of a transaction."""
+        """Yield a transaction's staged copies of sharded rows."""
         for piece in self._pieces(transaction):
             if isinstance(piece, StageImages):
                 yield from piece.images
 
     def with_definitions(self, commit: Commit) -> Commit:
-        """A commit that came in pieces, with the definitions that were too many to stand in it."""
+        """Return the commit with its catalog changes restored, if they were too large for it and were staged."""
         first = None
-        if self._state.row("SELECT 1 FROM staged WHERE transaction_id = ?", (commit.staged,)):  # else `tables` tells
+        if self._state.row("SELECT 1 FROM staged WHERE transaction_id = ?", (commit.staged,)):  # else `tables` raises
             first = next(self._pieces(commit.staged))
         if isinstance(first, Commit) and not first.tables:
             return replace(first, tables=commit.tables, staged=commit.staged)
@@ -84,7 +84,7 @@ class Staging:
                 yield piece
                 continue
             joined += piece.data
-            if piece.is_last or len(joined) > JOINED.limits.total_bytes_max:  # which the decoder refuses
+            if piece.is_last or len(joined) > JOINED.limits.total_bytes_max:  # the decoder rejects an oversized one
                 whole, joined = JOINED.decode(joined, Commit), bytearray()
                 yield whole
         if joined:
@@ -93,7 +93,7 @@ class Staging:
             raise stale("The pieces of this transaction were thrown away.")
 
     def remove_each(self, transaction: bytes) -> Iterator[None]:
-        """What `remove` does, a piece in each step."""
+        """Delete a transaction's staged parts, yielding after each."""
         text = "SELECT number, length(piece) FROM staged WHERE transaction_id = ?"
         for number, size in list(self._state.rows(text, (transaction,))):
             assert isinstance(size, int), "it has a length"
@@ -102,14 +102,14 @@ class Staging:
             yield
 
     def remove(self, transaction: bytes) -> None:
-        """Nobody needs this any more."""
+        """Delete a transaction's staged parts."""
         size = self._state.row("SELECT total(length(piece)) FROM staged WHERE transaction_id = ?", (transaction,))
         assert size is not None and isinstance(size[0], float), "a total is one, and exact up to 2^53"
         self._state.run("DELETE FROM staged WHERE transaction_id = ?", (transaction,))
         self._count(-int(size[0]))
 
     def clear(self) -> None:
-        """Throw away the pieces of all transactions."""
+        """Delete the staged parts of all transactions."""
         self._state.run("DELETE FROM staged")
         self._state.run("UPDATE staged_bytes SET size = 0")
 

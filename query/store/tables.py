@@ -1,7 +1,7 @@
-"""The SQL tables as a part of the ledger: what each entry of `entries` does to them, or why it does nothing.
+"""The SQL store's state machine, which applies or refuses each Raft entry of `query.store.entries`.
 
-See docs/design/sql.md. What is refused has a code `sql.` and the SQLSTATE. `sql.40001` says that something is
-not as it was when the entry was computed, be it a row, a table or the catalog: it is to be computed again.
+A refusal's code is `sql.` followed by the SQLSTATE. `sql.40001` means that a row, a table or the catalog changed after
+the transaction read it, so the transaction must be retried. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -66,10 +66,10 @@ if TYPE_CHECKING:
 STORE_TABLES = Tables(1, (*ANSWER_TABLES, *first_rows(), *CREATE_SEQUENCES, *CREATE_STAGED), provide=provide)
 
 LONG_BYTES = 64 * 1024
-"""Of a commit; two thousand rows, perhaps."""
+"""Commits larger than this, roughly two thousand rows, are applied in steps so that the event loop keeps running."""
 
 STINT_S = 0.003
-"""Of each `group_core.REST_S`, for such a commit: all writes and strong reads wait until it is applied."""
+"""The time slice for applying a large commit, per `REST_S`. Writes and linearizable reads wait for the whole commit."""
 
 _MALFORMED = (
     ProtocolError,
@@ -86,17 +86,17 @@ _MALFORMED = (
     apsw.TooBigError,
     apsw.RangeError,
 )
-"""What an entry raises that no correct program has written. It must not end every node that comes by it."""
+"""Exceptions that a malformed entry raises. They become refusals, so that one bad entry cannot crash every node."""
 
 
 def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lambda: True) -> SqlitePart[StoreTables]:
-    """The part of the ledger that is kept there; blocks. For `has_others` and what is raised see `SqlitePart`."""
+    """Open the SQL store in `folder`. This blocks. See `SqlitePart` for `has_others` and the exceptions."""
     opened = partial(SqliteState, key=key, tables=STORE_TABLES)
     return SqlitePart(PART, folder, opened, StoreTables, has_others=has_others, stint_s=STINT_S)
 
 
 def _has_rows_alone(commit: Commit) -> bool:
-    """Whether there is nothing in it but changes of rows that are all there."""
+    """Return whether a commit has only inline row changes: no DDL, TRUNCATE, sequences, lock checks or sharding."""
     if commit.objects or commit.staged or commit.sequences or type(commit) is not Commit:
         return False
     for changes in commit.tables:  # noqa: SIM110 - `any` would take as long as all the rest
@@ -123,15 +123,15 @@ def _run_through(steps: Generator[None, None, str]) -> str:
 
 
 def ignore(error: Exception) -> None:
-    """Nobody wants to know."""
+    """Discard the error. This is the default handler for malformed entries."""
 
 
 class StoreTables:
-    """The agreed tables at one moment.
+    """The state machine that checks SQL entries for conflicts and applies them to SQLite.
 
     Args:
-        state: Has `STORE_TABLES`.
-        on_malformed: Is told what is wrong with an entry that should never have been written.
+        state: A SQLite file with the schema `STORE_TABLES`.
+        on_malformed: Called with the exception that a malformed entry raised.
     """
 
     def __init__(self, state: SqliteState, on_malformed: Callable[[Exception], None] = ignore) -> None:
@@ -139,22 +139,22 @@ class StoreTables:
         self._on_malformed = on_malformed
         self._catalog = Catalog(state)
         self.leaving = Leaving(state)
-        """The tables and indexes that are not quite gone yet."""
+        """The dropped tables and indexes that await background deletion."""
         self._rows = RowTables(state, self._catalog, self.leaving)
         self._sequences = Sequences(state, self._catalog)
         self._staging = Staging(state)
         self._tenures = Tenures(state)
         self._last_changes = LastChanges(state)
         self.filling = Filling(state, self._catalog)
-        """Of the indexes that are not whole yet."""
+        """The backfill of indexes that are not complete yet."""
         self.duplicates = Duplicates(state, self._catalog)
-        """What is known of equal rows where a unique index is to come."""
+        """The tracker of duplicate keys in indexes that are about to become unique."""
         self._read: tuple[bytes, object] = (b"", None)
         self._sharded: ShardedTables | None = None
 
     @property
     def path(self) -> str:
-        """Of the file, for `connect_to_read`. It may be another one at any time: see `SqliteState.path`."""
+        """The SQLite file's path, for `connect_to_read`. The file may change at any time; see `SqliteState.path`."""
         return self._state.path
 
     @property
@@ -163,7 +163,7 @@ class StoreTables:
         return self._state.connection
 
     def run(self, payload: bytes, context: Context) -> Result:
-        """See `PartTables`."""
+        """Apply one Raft entry, which may be a batch of commits, and return its result or refusal."""
         try:
             entry = self._entry(payload)
             if not isinstance(entry, Together):
@@ -177,8 +177,10 @@ class StoreTables:
         return done("\n".join([result.detail if isinstance(result, Done) else REFUSED for result in results]))
 
     def _run_all(self, entries: Sequence[object], index: int) -> bool:
-        """Apply them all, if there is nothing but rows in them, and nothing wrong with any: else none, and each has to
-        be applied by itself."""
+        """Try to apply a batch of row-only commits under one savepoint, and return whether all succeeded.
+
+        On False the changes are rolled back, and the caller must apply each entry separately.
+        """
         commits = [entry for entry in entries if isinstance(entry, Commit) and _has_rows_alone(entry)]
         if len(commits) < len(entries):
             return False
@@ -206,7 +208,7 @@ class StoreTables:
         return result
 
     def takes_long(self, payload: bytes) -> bool:
-        """See `PatientTables`: a commit of many rows, or one that has to look at many."""
+        """Return whether the entry writes or scans so many rows that it must be applied in steps."""
         try:
             entry = self._entry(payload)
             if not isinstance(entry, Commit):
@@ -228,8 +230,10 @@ class StoreTables:
         return self._has_shards() and self._state.row(text) is not None
 
     def _is_large(self, change: ObjectChange) -> bool:
-        """Whether a table of many rows gets another definition, or a unique index, which all of them may have to keep
-        to. The answer stays while the entry is applied."""
+        """Return whether a catalog change redefines a large table or adds a unique index to one.
+
+        Either may have to check every row. The result stays the same while the entry is being applied.
+        """
         found = self._catalog.find(change.oid)
         if found is not None and isinstance(found[1], Table):
             return self.filling.is_large(change.oid)
@@ -240,7 +244,7 @@ class StoreTables:
         return table is not None and isinstance(table[1], Table) and self.filling.is_large(new.table)
 
     def steps(self, payload: bytes, context: Context) -> Generator[None, None, Result]:
-        """See `PatientTables`."""
+        """Apply a long-running entry, yielding between steps, and return its result or refusal."""
         entry = self._entry(payload)
         try:
             if not isinstance(entry, Commit):
@@ -253,21 +257,24 @@ class StoreTables:
         return done()
 
     def refuse(self, payload: bytes) -> None:
-        """See `PatientTables`."""
+        """Clean up after a long-running entry was rolled back: clear the catalog cache and delete its staged parts."""
         self._forget(self._entry(payload))
 
     def break_off(self) -> None:
-        """See `GaplessTables`: a commit does not say how many pieces it has, and would take the first ones for all."""
+        """Discard all staged transaction parts after log entries were lost.
+
+        A commit does not state how many parts it has, so it would otherwise apply an incomplete transaction.
+        """
         self._staging.clear()
 
     def _entry(self, payload: bytes) -> object:
-        """What was read last is asked for again."""
+        """Decode an entry, caching the most recent one because it is requested repeatedly."""
         if self._read[0] is not payload:
             self._read = payload, _decode(payload)
         return self._read[1]
 
     def _senseless(self, error: Exception) -> Result:
-        """The words of SQLite's errors change with its version; a result is the same on every node."""
+        """Return the refusal of a malformed entry. It omits SQLite's message, which could differ between nodes."""
         self._on_malformed(error)
         return refused("sql.XX000", "this change of the SQL tables makes no sense", type(error).__name__)
 
@@ -310,7 +317,7 @@ class StoreTables:
         return change_map(self._state, entry, context)
 
     def _commit_rows(self, commit: Commit, index: int) -> None:
-        """What most transactions are: a few rows, and nobody refers to them."""
+        """Apply a commit that only changes rows, on a fast path if its tables have no foreign keys or shards."""
         for read in commit.reads:
             self._check_unchanged(read)
         tables = [self._as_computed(changes, index) for changes in commit.tables]
@@ -323,7 +330,7 @@ class StoreTables:
         self._last_changes.note([table.oid for table in tables], index)
 
     def _commit(self, commit: Commit, index: int, at_once: int = sys.maxsize) -> Iterator[None]:
-        """Step by step; `at_once`: rows in each."""
+        """Check and apply any kind of commit, yielding after every `at_once` rows."""
         if isinstance(commit, RelyingCommit):
             self._tenures.rely(commit.reliance, index)
         shards = yield from self._begin_sharded(commit, index, at_once)
@@ -354,7 +361,7 @@ class StoreTables:
             for changes in self._changes(commit):
                 table = self._certifiable(changes, index, has_images=has_images)
                 yield from self._rows.vacate(table, changes, references, at_once)
-                yield  # to read a piece takes a moment, too
+                yield  # decoding a staged part also takes time
         for changes in self._changes(commit):
             table = self._certifiable(changes, index, has_images=has_images)
             buffer = shards.buffer_for(table, changes) if shards else None
@@ -370,7 +377,10 @@ class StoreTables:
         self._last_changes.note(changed, index)
 
     def _begin_sharded(self, commit: Commit, index: int, at_once: int) -> Generator[None, None, ShardedChanges | None]:
-        """Check the horizon and place the images. Return None if the commit cannot concern sharded tables."""
+        """Start a commit's work on sharded tables: check its age, and load the row copies that it carries.
+
+        Return None if the commit cannot affect sharded tables.
+        """
         if not isinstance(commit, ShardedCommit) and not ((commit.objects or commit.staged) and self._has_shards()):
             return None
         if self._sharded is None:
@@ -387,7 +397,7 @@ class StoreTables:
         return shards
 
     def _certifiable(self, changes: TableChanges | RowsSeen, index: int, *, has_images: bool) -> Table:
-        """Return the table of these rows. Only a commit with images can be certified on sharded tables."""
+        """Return the table of these rows. If it involves shards, refuse a commit that is not a `ShardedCommit`."""
         table = self._as_computed(changes, index)
         if not has_images and self._rows.is_near_shards(table):
             raise stale(NOT_SHARDED_COMMIT)
@@ -406,7 +416,7 @@ class StoreTables:
         return chain(self._staging.tables(commit.staged), commit.tables) if commit.staged else commit.tables
 
     def _as_computed(self, changes: TableChanges | RowsSeen, index: int) -> Table:
-        """The table, which is the one that these were computed with."""
+        """Return the table's definition. Refuse the commit if it changed after the transaction used it."""
         found = self._catalog.find(changes.table)
         if found is None or not isinstance(found[1], Table) or found[0] != (changes.definition or index):
             raise stale("The definition of a table has changed.")

@@ -1,7 +1,7 @@
-"""Under which tenures the locks of each table were last relied on, and who is refused for it.
+"""Fences commits by lock epoch, so that a change of lock manager cannot break mutual exclusion.
 
-Locks exclude each other within one tenure. Of two commits that had theirs at the same time under different ones, the
-second is refused. See docs/design/sql.md.
+Locks exclude each other only within one epoch, a random id that the stored data calls a tenure. If two transactions
+held locks on a table at the same time in different epochs, the second to commit is refused. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -12,8 +12,11 @@ from query.store.refusals import stale
 
 _CREATE = """CREATE TABLE IF NOT EXISTS tenures (oid INTEGER PRIMARY KEY, tenure INTEGER NOT NULL,
     entry INTEGER NOT NULL, other INTEGER NOT NULL) STRICT"""
-"""The last commit that had locked a table (negative: referred to it), and the last one of another tenure than that.
-Made by the first entry that needs it: until then a node has the same tables as one with an older program."""
+"""Creates the table of each SQL table's last locking commit, and the last one from a different lock epoch.
+
+A negative oid tracks commits that referenced the table by foreign key. The first entry that needs this table creates
+it, so that nodes of all versions have the same tables until then.
+"""
 
 _NOT_OWN = f"iif(tenure = ?2 AND tenure != {NO_TENURE}, other, entry)"
 _IS_OVERTAKEN = f"SELECT 1 FROM tenures WHERE oid = ?1 AND {_NOT_OWN} > ?3"
@@ -22,13 +25,13 @@ _FORGET_DROPPED = "DELETE FROM tenures WHERE abs(oid) NOT IN (SELECT oid FROM ch
 
 
 class Tenures:
-    """The table `tenures`."""
+    """Records the lock epoch in which each table was last locked, to detect conflicts across lock manager changes."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
 
     def rely(self, reliance: Reliance, index: int) -> None:
-        """This entry does. Raises NotApplied if its locks have not kept somebody else waiting."""
+        """Record a commit's locks. Raise `NotApplied` if a conflicting commit of another lock epoch intervened."""
         state, tenure, locked, referred = self._state, reliance.tenure, reliance.locked, reliance.referred
         state.run(_CREATE)
         against = (*locked, *referred, *(-oid for oid in locked)) if reliance.since else ()

@@ -1,4 +1,4 @@
-"""Which key two rows have in common, when SQLite says that there is one: PostgreSQL names the oldest, and its value."""
+"""Finds duplicate keys and builds unique-violation errors. As in PostgreSQL, they name the oldest violated key."""
 
 from __future__ import annotations
 
@@ -14,34 +14,34 @@ from query.store.refusals import NotApplied
 from query.types import Value
 
 KEYS_AT_ONCE = 10_000
-"""Are compared in some milliseconds."""
+"""Index keys checked for duplicates per step, which takes a few milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Part:
-    name: str  # as an error shows it
-    value: str  # for SQLite
-    compared: str  # what equal values have in common
+    name: str  # as shown in errors
+    value: str  # the SQLite expression for the value
+    compared: str  # the SQLite expression that is compared for equality
     column: Column | None = None  # None: an expression
 
 
 @dataclass(frozen=True, slots=True)
 class UniqueKey:
-    """A constraint, or an index that is unique."""
+    """A primary key, unique constraint or unique index, as SQLite expressions."""
 
     oid: int
     name: str
     parts: tuple[_Part, ...]
-    where: str = "1"  # rows that it is for
+    where: str = "1"  # the predicate of a partial index
 
 
 def of_key(table: Table, key: Key) -> UniqueKey:
-    """What a constraint asks for."""
+    """Build the `UniqueKey` of a primary key or unique constraint."""
     return UniqueKey(key.oid, key.name, tuple(map(_part, named(table, key.columns))))
 
 
 def of_index(table: Table, index: Index) -> UniqueKey:
-    """What an index asks for."""
+    """Build the `UniqueKey` of an index."""
     parts = [
         _part(table.columns[part.column - 1]) if part.column else _Part(part.expression, part.stored, part.stored)
         for part in index.parts
@@ -50,7 +50,7 @@ def of_index(table: Table, index: Index) -> UniqueKey:
 
 
 def taken(state: SqliteState, table: Table, indexes: Sequence[Index], row: Mapping[int, Value]) -> NotApplied:
-    """What is told of a row that cannot be put into a table, because another one there has a key of it."""
+    """Return the "duplicate key value" error for a row that SQLite rejected, naming the oldest violated key."""
     keys = [of_key(table, key) for key in table.keys] + [of_index(table, index) for index in indexes if index.unique]
     given = ", ".join(f"? AS c{column.number}" for column in table.columns)
     values = [row.get(column.number) for column in table.columns]
@@ -66,10 +66,10 @@ def taken(state: SqliteState, table: Table, indexes: Sequence[Index], row: Mappi
 
 
 def check_distinct(state: SqliteState, table: Table, key: UniqueKey) -> Iterator[None]:
-    """Look whether rows are equal, some at a time, where there is an index on what the key asks for.
+    """Verify that a key is unique by scanning an existing index on it, yielding between steps.
 
     Raises:
-        NotApplied: See `duplicated`.
+        NotApplied: Two rows have the same key.
     """
     first, name = key.parts[0].compared, f"t{table.oid}"
     parts = ", ".join(part.compared for part in key.parts)
@@ -86,7 +86,7 @@ def check_distinct(state: SqliteState, table: Table, key: UniqueKey) -> Iterator
 
 
 def first_duplicate(table: int, key: UniqueKey, among: str = "1") -> str:
-    """The statement that finds the lowest key that rows have in common: the first of these rows, and its values."""
+    """Return a query for the lowest duplicated key, which selects its first row's id and the key's values."""
     values = ", ".join(part.value for part in key.parts)
     parts = ", ".join(part.compared for part in key.parts)
     some = " AND ".join(f"{part.value} IS NOT NULL" for part in key.parts)
@@ -97,7 +97,10 @@ def first_duplicate(table: int, key: UniqueKey, among: str = "1") -> str:
 def duplicated(
     state: SqliteState, table: Table, key: UniqueKey, among: str = "1", given: Sequence[Value] = ()
 ) -> NotApplied:
-    """What is told of a key that cannot be made, because rows are equal; `among`, with `given`, says where to look."""
+    """Find a duplicate key and return the "could not create unique index" error.
+
+    The SQL condition `among`, with the parameters `given`, restricts the search.
+    """
     found = state.row(first_duplicate(table.oid, key, among), given)
     if found is None:
         raise ProtocolError(f"no rows of {table.name} are equal")
@@ -105,7 +108,7 @@ def duplicated(
 
 
 def not_unique(key: UniqueKey, values: Sequence[Value]) -> NotApplied:
-    """The same where it is known what they have in common."""
+    """Return the "could not create unique index" error for these duplicated values."""
     what = f'could not create unique index "{key.name}"'
     return NotApplied("23505", what, f"{_shown(key, values)} is duplicated.")
 

@@ -1,7 +1,7 @@
-"""What the stored tables need besides entries: indexes get their rows, equal rows are found, and what goes, goes.
+"""Background maintenance of the SQL store: index backfills, duplicate scans, and deletion of dropped tables.
 
-All is done a few rows at a time, with as long a pause after them as they took: whatever else the node does goes on, and
-so do entries about these tables. Each node does it when it likes, for no answer depends on it.
+Each step handles a few rows and is followed by an equally long pause, so that Raft entries and the node's other work
+continue. Each node runs at its own pace, because no result depends on its progress.
 """
 
 from __future__ import annotations
@@ -21,34 +21,34 @@ from query.store.filling import FIRST, Unfilled
 from query.store.tables import StoreTables
 
 ROWS_AT_ONCE = 500
-"""Of an index: some milliseconds."""
+"""Rows added to an index per backfill step, which takes a few milliseconds."""
 
 PAUSE_S_MIN = 0.002
 
 BUSY_S = 0.05
-"""Between two looks whether an entry that takes long is done."""
+"""The polling interval while waiting for a long-running Raft entry to finish."""
 
 WATCH_S = 0.1
-"""Between two looks at the rows that were written where a unique index is to come."""
+"""The interval between duplicate checks of newly written rows while a unique index is being prepared."""
 
 WATCH_S_MAX = 3600.0
-"""If it has not come by then, and nothing else was to be done either, its session is taken to be gone."""
+"""How long an otherwise idle store tracks duplicates for a pending unique index, before assuming its session died."""
 
 FULL_RETRY_S = 10.0
-"""Nothing tells when a disk has room again."""
+"""The retry interval after the disk was full. No event signals that space is free again."""
 
 
 class Upkeep:
-    """One for a store."""
+    """The SQL store's background task, which backfills indexes, scans for duplicates and deletes dropped tables."""
 
     def __init__(self, store: SqlitePart[StoreTables]) -> None:
         self._store = store
         self._settled_pages = 0  # of the write-ahead log
         self._wanted = trio.Event()
-        self._wanted.set()  # by an earlier life, perhaps
+        self._wanted.set()  # an earlier run of the node may have left work
 
     async def run(self) -> None:
-        """Until cancelled, or the store turns out to be damaged, which ends the node."""
+        """Run maintenance until cancelled, or until the store is found to be corrupt, which stops the node."""
         with suppress(DamagedError), self._store.reading() as tables:
             tables.filling.on_begun = tables.leaving.on_begun = lambda: self._wanted.set()
             while True:
@@ -63,7 +63,7 @@ class Upkeep:
                     self._wanted.set()
 
     async def _do_next(self, tables: StoreTables) -> bool:
-        """False: nothing is left."""
+        """Backfill one index or delete part of a dropped table. Return False if no work is left."""
         await self._keep_up(tables.duplicates)
         if (index := tables.filling.first()) is not None:
             await self._fill(tables, index)
@@ -75,7 +75,7 @@ class Upkeep:
         return True
 
     async def _fill(self, tables: StoreTables, index: Unfilled) -> None:
-        """All of one; or some of it, if it has gone, or was begun anew."""
+        """Backfill one index, stopping early if it is dropped or recreated."""
         filling, duplicates = tables.filling, tables.duplicates
 
         def unwatched(act: Callable[[], None]) -> None:
@@ -105,7 +105,7 @@ class Upkeep:
             duplicates.watch(index.table, index.name)
 
     async def _watch(self, duplicates: Duplicates) -> None:
-        """Until the unique indexes have come, or there is something else to do."""
+        """Keep checking written rows for duplicates until the pending unique indexes exist or other work arrives."""
         deadline = trio.current_time() + WATCH_S_MAX
         while duplicates.is_watching and not self._wanted.is_set():
             await trio.sleep(WATCH_S)
@@ -114,7 +114,7 @@ class Upkeep:
                 duplicates.forget()
 
     async def _keep_up(self, duplicates: Duplicates) -> None:
-        """Look for equal rows, if any are to be looked for; ends as `_wait_turn` does."""
+        """Run pending duplicate checks, and return when a write transaction can begin, as `_wait_turn` does."""
         await self._wait_turn()
         if (search := duplicates.search()) is not None:
             await trio.to_thread.run_sync(search)
@@ -124,17 +124,19 @@ class Upkeep:
             await self._wait_turn()
 
     async def _wait_turn(self) -> None:
-        """Until all that can be read is committed, and a batch can be begun without the loop's waiting for the disk;
-        nobody begins another one before the caller waits again."""
+        """Wait until no write transaction is open and a new one would not block the event loop on a checkpoint.
+
+        No other task can begin a transaction before the caller's next await.
+        """
         is_settled = False
         while True:
-            if self._store.is_changing:  # the state is no task, and tells nobody
+            if self._store.is_changing:  # poll, because the store sends no notification
                 await trio.sleep(BUSY_S)
                 continue
             pages = self._store.flush()
-            if pages < self._settled_pages:  # it was begun anew
+            if pages < self._settled_pages:  # the write-ahead log was restarted
                 self._settled_pages = 0
-            # Not `is_grown`: beside a writer who never pauses that stays true, and each step would wait for the disk.
+            # Not `is_grown`: under constant writes it stays true, and every step would wait for the disk.
             if not self._store.is_overdue and (is_settled or pages < self._settled_pages + SETTLE_PAGES):
                 return
             await trio.to_thread.run_sync(self._store.settle)

@@ -1,6 +1,6 @@
-"""What stored rows weigh: to change or to delete one, SQLite reads all of its pages.
+"""Measures row sizes, so that incremental work can be limited by bytes as well as by rows.
 
-So a step that is to be short is bounded by bytes as well as by rows. `octet_length` reads a row's head alone.
+SQLite reads all of a row's pages to update or delete it, whereas `octet_length` reads only the row's header.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from consensus.fsm.sqlite_state import SqliteState
 
 STEP_BYTES = 1024 * 1024
-"""Some milliseconds."""
+"""Bytes of rows processed per step of a long operation, which takes a few milliseconds."""
 
 
 def weight_of(columns: Sequence[str]) -> str:
-    """For SQLite: the bytes in these columns of a row. In halves, for it takes no sum of 1,600 terms."""
+    """Return a SQLite expression for the bytes in these columns. The sum is balanced: 1,600 terms would be too deep."""
     if len(columns) < 2:
         return f"ifnull(octet_length({columns[0]}), 0)" if columns else "0"
     half = len(columns) // 2
@@ -22,12 +22,12 @@ def weight_of(columns: Sequence[str]) -> str:
 
 
 def rows_of_a_step(state: SqliteState, name: str, rows_max: int, which: str = "") -> int:
-    """How many of a table's first rows there are until they weigh `STEP_BYTES`; one, however heavy it is.
+    """Return how many of a table's first rows add up to `STEP_BYTES`. The result is at least one.
 
     Args:
-        state, name: The stored table.
-        rows_max: The answer if they never do, also if there are fewer.
-        which: A WHERE and an ORDER BY.
+        name: The SQLite table.
+        rows_max: The upper limit. It is returned whenever the rows total less, even if there are fewer rows.
+        which: Optional WHERE and ORDER BY clauses.
     """
     long = state.rows("SELECT name FROM pragma_table_info(?) WHERE type <> 'INTEGER'", (name,))
     text = f"SELECT {weight_of([str(column) for (column,) in long])} FROM {name} NOT INDEXED {which} LIMIT {rows_max}"

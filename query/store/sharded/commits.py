@@ -1,7 +1,8 @@
 """The steps that sharded tables add to a commit.
 
-A commit is certified on the buffer, as if that were the whole table. This is sound for two reasons: every change after
-the transaction began is still in the buffer, and the commit brings images of the older rows that it depends on.
+A commit is checked for conflicts against the buffer of recently changed rows, as if that were the whole table. This is
+sound for two reasons: every change after the transaction began is still in the buffer, and the commit carries images
+(copies) of the older rows that it depends on.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ COMPILED_MAX = 500
 
 
 class ShardedTables:
-    """The sharded tables of a store. It caches only what follows from a definition, so a rollback cannot outdate it."""
+    """Applies commits to sharded tables. Its cache depends only on definitions, so rollbacks cannot outdate it."""
 
     def __init__(self, state: SqliteState, catalog: Catalog, rows: RowTables, last_changes: LastChanges) -> None:
         self.state = state
@@ -47,7 +48,7 @@ class ShardedTables:
         """Start to apply a commit.
 
         Raises:
-            NotApplied: The horizon has passed the transaction.
+            NotApplied: The transaction is so old that changes made since its start may have left the buffer.
         """
         return ShardedChanges(self, commit, index)
 
@@ -55,8 +56,8 @@ class ShardedTables:
 class ShardedChanges:
     """The effect of one commit on sharded tables.
 
-    A table that the commit creates or converts counts as whole until `finish` marks all its rows. A commit that is no
-    `ShardedCommit` may change definitions, and is taken to have begun before every change.
+    A table that the commit creates or converts is treated as unsharded until `finish` assigns its rows to shards. A
+    commit other than a `ShardedCommit` may change definitions, and is assumed to have begun before every change.
     """
 
     def __init__(self, tables: ShardedTables, commit: Commit, index: int) -> None:
@@ -81,9 +82,9 @@ class ShardedChanges:
     def place_images(
         self, images: Iterable[RowImages], objects: Sequence[ObjectChange], at_once: int
     ) -> Iterator[None]:
-        """Put the images that are still current into the buffer, and mark them.
+        """Insert the row copies that a commit carries into the local buffer, unless those rows have changed since.
 
-        Call it before any definition changes: a holder stores a row in the shard that the old definition gives.
+        Call this before any definition changes, because the old definition determines the shard that stores each row.
         """
         for some in images:
             if (table := self._table_of(some, objects)) is None:
@@ -105,7 +106,7 @@ class ShardedChanges:
                 yield
 
     def _table_of(self, images: RowImages, objects: Sequence[ObjectChange]) -> ShardedTable | None:
-        """Return the stored definition for these images, or None if the store has all rows of their table."""
+        """Return the stored definition of the table that these row copies belong to, or None if it is unsharded."""
         found = self._tables.catalog.find(images.table)
         entry, stored = found or (0, None)
         computed_with = stored
@@ -124,10 +125,10 @@ class ShardedChanges:
         return stored
 
     def redefine(self, changes: Sequence[Change]) -> Iterator[None]:
-        """Check the new definitions, and forget the tables that are dropped.
+        """Validate schema changes to sharded tables, and delete the bookkeeping of dropped ones.
 
         Raises:
-            NotApplied: The holders could not follow a change.
+            NotApplied: The shard nodes could not apply a change, such as a new shard key or column type.
         """
         self._changes = changes
         for old, new in changes:
@@ -150,14 +151,14 @@ class ShardedChanges:
     # --- the rows ---------------------------------------------------------------------------------------------
 
     def is_partial(self, table: int) -> bool:
-        """Return whether the store lacks some rows of a table."""
+        """Return whether some rows of the table are stored only on shard nodes."""
         return self._has_shards and self._select("trimmed", table) == [(1,)]
 
     def buffer_for(self, table: Table, changes: TableChanges) -> _Buffer | None:
-        """Return the buffer that these changes go to, or None for a whole table.
+        """Return the write buffer for changes to a sharded table, or None for an unsharded or newly sharded one.
 
         Raises:
-            NotApplied: The transaction may have missed a new constraint, which only a look at the holders enforces.
+            NotApplied: A constraint was added after the transaction began, so it may be unchecked on the shards.
         """
         relied_on = [table.oid] if changes.inserted or changes.updated else []
         if changes.updated or changes.deleted or changes.emptied:
@@ -189,10 +190,10 @@ class ShardedChanges:
     # --- after the rows ---------------------------------------------------------------------------------------
 
     def finish(self, commit: Commit) -> Iterator[None]:
-        """Mark the rows of new sharded tables, update the shard map, and check the buffer's limit.
+        """Assign the rows of newly sharded tables to shards, update the shard map, and check the buffer's size limit.
 
         Raises:
-            NotApplied: The buffer is full, or a new constraint may not hold for the rows on the holders.
+            NotApplied: The buffer is full, or a new constraint may not hold for the rows on the shard nodes.
         """
         if self._new:
             create_shard_tables(self._state)
@@ -232,7 +233,10 @@ class ShardedChanges:
         yield from self._marks.mark_new(self._tables.sharding(table), self._in_steps(table))
 
     def _mark_moved(self, table: ShardedTable) -> Iterator[None]:
-        """Move the buffered rows whose directory entry has changed. The session has seen that the holders have none."""
+        """Reassign buffered rows after a change to the table's key-to-shard directory.
+
+        The session has verified that the shard nodes store no affected rows.
+        """
         shard_of = self._tables.sharding(table).shard_of
         text = f"""SELECT id, shard, c{table.shard_key} FROM shard_marks JOIN t{table.oid} ON _id = id
             WHERE oid = {table.oid} AND live AND id BETWEEN ? AND ?"""
@@ -263,7 +267,7 @@ class ShardedChanges:
 
 
 class _Buffer:
-    """See `query.store.rows.Buffer`."""
+    """Implements `query.store.rows.Buffer` for one sharded table during one commit."""
 
     def __init__(self, changes: ShardedChanges, sharding: Sharding) -> None:
         self._changes = changes

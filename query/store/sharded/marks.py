@@ -1,7 +1,7 @@
-"""The marks of buffered rows, and the size of the buffer.
+"""Marks, which record the row changes that shard nodes must copy, and the size of the buffer that holds those rows.
 
-A row is in the buffer exactly if it has a live mark. Each shard that the row has left, or was deleted from, has a dead
-mark. A mark has the index of the last entry that changed the row in that shard.
+A row is in the buffer if and only if it has a live mark. Each shard that the row has left, or was deleted from, has a
+dead mark (a tombstone). A mark holds the Raft index of the row's last change in that shard.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from query.store.references import ROWS_AT_ONCE, Runs
 from query.store.refusals import ROW_TOO_LARGE, NotApplied
 
 MARK_BYTES = 48
-"""The size that is counted for a mark, besides the values of its row."""
+"""The bytes charged to the shard buffer for each change record (mark), in addition to its row's values."""
 
 NUMBER_BYTES = 8
 
 SORTED_MARKS = 10_000
-"""Bulk changes sort this many marks by shard. In the order of `_id`, each would need another page of their index."""
+"""Change records (marks) that bulk operations sort by shard at a time. Unsorted, each would touch a new index page."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sharding:
-    """The parts of a table's definition that marking needs, compiled once."""
+    """A sharded table's compiled key-to-shard function and row size query."""
 
     table: ShardedTable
     shard_of: Callable[[object], int]
@@ -45,7 +45,7 @@ def sharding_of(table: ShardedTable) -> Sharding:
 
 
 def _size(column: Column) -> str:
-    """Return the SQL for a value's size. Numbers have a fixed one, because their text depends on SQLite's version."""
+    """Return the SQL for a value's size. Numbers have a fixed size, because their text depends on SQLite's version."""
     name = f"c{column.number}"
     if stored_type(column) == "INTEGER":
         return str(NUMBER_BYTES)
@@ -53,7 +53,7 @@ def _size(column: Column) -> str:
 
 
 def _sum(terms: Sequence[str]) -> str:
-    """Add in halves, because SQLite limits the depth of an expression."""
+    """Return a SQL sum of the terms as a balanced tree, because SQLite limits expression depth."""
     half = len(terms) // 2
     return f"({_sum(terms[:half])} + {_sum(terms[half:])})" if half else terms[0]
 
@@ -64,7 +64,10 @@ def select(state: SqliteState, statement: str, bindings: Sequence[Any] = ()) -> 
 
 
 class Marks:
-    """The changes of one entry to the marks. `save` writes the totals; nothing is kept between entries."""
+    """One Raft entry's updates to the marks, which record the row changes that shard nodes must copy.
+
+    `save` writes the size totals. No state is kept between entries.
+    """
 
     def __init__(self, state: SqliteState, index: int) -> None:
         self._state = state
@@ -82,7 +85,7 @@ class Marks:
         return self._state.row(text, (table, row, shard)) is not None
 
     def mark(self, sharding: Sharding, rows: Runs) -> None:
-        """Mark rows that were just inserted, updated or deleted, in the shards that they were and are in.
+        """Record inserted, updated or deleted rows as pending changes for their old and new shards.
 
         Raises:
             NotApplied: A row is too large for a sharded table.
@@ -105,7 +108,7 @@ class Marks:
         self._account(table.oid, index, len(written), sum(size for _, size in written.values()))
 
     def mark_new(self, sharding: Sharding, rows: Iterable[tuple[int, int]]) -> Iterator[None]:
-        """Mark the rows of a table that has no marks, one range in each step. It raises like `mark`."""
+        """Record the rows of a newly sharded table as pending changes, one id range per step. Raises like `mark`."""
         table, ranges = sharding.table.oid, iter(rows)
         text = f"INSERT INTO shard_marks VALUES ({table}, ?2, ?1, {self._index}, 1, ?3)"
         while batch := list(islice(ranges, SORTED_MARKS // ROWS_AT_ONCE)):
@@ -128,7 +131,7 @@ class Marks:
         return [(shard_of(key), row, MARK_BYTES + size) for row, key, size in rows]
 
     def remove(self, marks: Iterable[tuple[int, int, int, int, int]]) -> Iterator[None]:
-        """Delete marks in steps, each given as its table, `_id`, shard, entry and size."""
+        """Delete change records in steps. Each is given as (table, row id, shard, Raft index, size)."""
         marks = sorted(marks, key=itemgetter(2))
         for start in range(0, len(marks), ROWS_AT_ONCE):
             some = marks[start : start + ROWS_AT_ONCE]
@@ -139,7 +142,7 @@ class Marks:
             yield
 
     def remove_all(self, table: int) -> Iterator[None]:
-        """Delete the marks of a table, some in each step."""
+        """Delete all of a table's change records, yielding between steps."""
         text = "SELECT oid, id, shard, entry, bytes FROM shard_marks WHERE oid = ? ORDER BY id, shard LIMIT ?"
         while marks := select(self._state, text, (table, SORTED_MARKS)):
             yield from self.remove(marks)

@@ -1,4 +1,4 @@
-"""Change the shard map, and remove the marks and buffered rows that all holders of their shard have copied."""
+"""Applies shard map changes, and trims buffered rows once all nodes that store their shard have copied them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from query.store.weights import STEP_BYTES
 
 TRIM_MARKS_MAX = 10_000
 TRIM_BYTES_MAX = 16 * 1024 * 1024
-"""One entry trims at most this much, so that the commits behind it do not wait long."""
+"""The most bytes that one Raft entry trims from the shard buffer, so that later commits do not wait long."""
 
 _PAGE_MARKS_MIN = 12
 
@@ -34,7 +34,7 @@ _PAGE = """SELECT entry, oid, id, shard FROM shard_marks INDEXED BY shard_marks_
 _MARK = "SELECT live, bytes FROM shard_marks WHERE oid = ? AND id = ? AND shard = ?"
 
 _Mark = tuple[int, int, int, int]
-"""Entry, table, `_id` and shard."""
+"""Identifies a buffered change to a sharded row: (Raft index, table oid, row id, shard)."""
 
 
 def create_shard_tables(state: SqliteState) -> None:
@@ -59,7 +59,7 @@ def change_map(state: SqliteState, entry: MapEntry, context: Context) -> Generat
 
 
 def name_shards(state: SqliteState, table: int, definition: ShardedTable | None) -> None:
-    """Record which shards a table's directory names. `update_named` then brings the map up to date."""
+    """Record the named shards in a table's key-to-shard directory. Call `update_named` next to update the shard map."""
     state.run("DELETE FROM shard_names WHERE oid = ?", (table,))
     names = sorted({entry.shard for entry in definition.directory}) if definition else []
     state.run_each(
@@ -68,10 +68,10 @@ def name_shards(state: SqliteState, table: int, definition: ShardedTable | None)
 
 
 def update_named(state: SqliteState, index: int) -> None:
-    """Add the shards that directories name to the map, and remove those that are unused.
+    """Add the shards named in tables' key-to-shard directories to the shard map, and remove unused ones.
 
     Raises:
-        NotApplied: There would be too many.
+        NotApplied: There would be too many shards.
     """
     current = read_map(state.connection)
     if (changed := _with_used_names(state, current, index)) is not current:
@@ -79,10 +79,10 @@ def update_named(state: SqliteState, index: int) -> None:
 
 
 def _with_used_names(state: SqliteState, current: ShardMap, index: int) -> ShardMap:
-    """Return the map with the named shards that are in use.
+    """Return the shard map with exactly the named shards that are in use.
 
-    A shard that no table names stays until its marks are trimmed. Its holders still have rows that are deleted by now,
-    and those would count again if a directory named the shard again.
+    A shard that no table names stays until its buffered changes are trimmed. Until then its nodes still store deleted
+    rows, which would reappear if a table named the shard again.
     """
     names = dict(select(state, "SELECT shard, min(name) FROM shard_names GROUP BY shard"))
     for one in current.named:
@@ -98,9 +98,9 @@ def _write_map(state: SqliteState, changed: ShardMap, index: int) -> None:
 
 
 def _trim(state: SqliteState, shard_map: ShardMap, index: int) -> Generator[None, None, bool]:
-    """Trim up to each shard's floor, and return whether nothing is left.
+    """Remove buffered changes that all nodes of their shard have copied, and return whether none remain.
 
-    The oldest marks go first, whatever their shard, because rows that were written together share their pages.
+    The oldest go first, whatever their shard, because rows that were written together share pages.
     """
     places = shard_map.all_places()
     floors = [(shard, places[shard].floor) for (shard,) in select(state, _MARKED_SHARDS) if shard in places]
@@ -122,7 +122,10 @@ def _trim(state: SqliteState, shard_map: ShardMap, index: int) -> Generator[None
 
 
 def _marks_up_to(state: SqliteState, shard: int, floor: int) -> Iterator[_Mark]:
-    """Yield a shard's marks up to its floor, oldest first. The pages grow, because most shards give only a few."""
+    """Yield a shard's change records up to Raft index `floor`, oldest first.
+
+    The query's page size starts small and doubles, because most shards contribute only a few.
+    """
     after: tuple[int, ...] = 0, 0, 0
     count = _PAGE_MARKS_MIN
     while True:
@@ -134,7 +137,7 @@ def _marks_up_to(state: SqliteState, shard: int, floor: int) -> Iterator[_Mark]:
 
 
 def _remove_rows(state: SqliteState, due: Iterable[_Mark]) -> list[tuple[int, int, int, int, int]]:
-    """Delete the buffered rows of these marks, up to one step's bytes. Return the marks for `Marks.remove`."""
+    """Delete the buffered rows of these change records, up to `STEP_BYTES`. Return the records for `Marks.remove`."""
     execute, taken, total = state.connection.cursor().execute, [], 0
     buffered: dict[int, list[tuple[int]]] = {}
     for entry, table, row, shard in due:

@@ -371,9 +371,7 @@ class _Relaying:
             raise UpstreamFailed(Fate.BAD_ANSWER, str(error)) from error
 
     async def _next_head(self) -> ResponseHead:
-        """Read the upstream's final response head, or a 101. Other 1xx responses are dropped: the proxy sends its
-        own.
-        """
+        """Read the upstream's final response head, or a 101. Drop other 1xx responses: the proxy sends its own."""
         method, hints = self._exchange.request.method, 0
         while True:
             try:

@@ -37,9 +37,7 @@ DEBT, DEBT_MAX = 4, 64
 """Successful requests needed to cancel one rejected request, and the cap on that total. A busy proxy recovers fast."""
 
 UNWELCOME = frozenset((400, 401, 403, 408, 411, 413, 414, 429, 431))
-"""Statuses that penalise a client if the server itself sends them. A well-behaved client rarely repeats these
-errors.
-"""
+"""Statuses that penalise a client if the server itself sends them. Well-behaved clients rarely repeat them."""
 
 
 @dataclass(slots=True)

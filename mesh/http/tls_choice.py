@@ -14,9 +14,7 @@ from mesh.http.client_hello import HELLO_BYTES_MAX, ClientHello, HelloReader
 ChooseContext = Callable[[ClientHello], Awaitable[ssl.SSLContext]]
 
 LINGER_S = 1.0
-"""How long to discard input before a close. Unread bytes would cause a reset, and the client would lose the
-response.
-"""
+"""How long to discard input before a close. Unread bytes would cause a reset, which loses the response."""
 
 NOT_TLS = {
     "title": "this port requires HTTPS",

@@ -1,5 +1,5 @@
-# Every way to work on freecloud; CI calls these very targets. Needs Python 3.11 and make.
-# The distribution's Python, if it can make an environment: one built without optimizations, as pyenv's, is a fifth slower.
+# Development tasks for freecloud. CI runs the same targets. Needs Python 3.11 and make.
+# Prefer the distribution's Python if it can create a venv. Unoptimized builds, such as pyenv's, are 20% slower.
 SYSTEM_PYTHON := /usr/bin/python3.11
 PYTHON ?= $(shell $(SYSTEM_PYTHON) -c 'import ensurepip' 2>/dev/null && echo $(SYSTEM_PYTHON) || command -v python3.11 || command -v python3)
 VENV := .venv
@@ -25,7 +25,7 @@ PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
 
-setup: $(STAMP) ## make .venv; .venv/bin/freecloud is the command
+setup: $(STAMP) ## create .venv and install the command as .venv/bin/freecloud
 	@$(BIN)/python -m compileall -q $(PACKAGES)
 
 $(STAMP): requirements-dev.txt pyproject.toml
@@ -35,7 +35,7 @@ $(STAMP): requirements-dev.txt pyproject.toml
 	PYTHONWARNINGS=ignore $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --config-settings editable_mode=compat -e .
 	@touch $@
 
-system: ## install the Debian packages that some tests need (root only; those tests skip by name without)
+system: ## install the Debian packages that some tests need (needs root; those tests are skipped otherwise)
 	@sh tests/system-packages.sh
 
 $(NODE_STAMP): dashboard/package-lock.json
@@ -64,44 +64,44 @@ page-lint: page-types
 page-test: $(NODE_STAMP)
 	$(NPM) run --silent test
 
-demo: setup ## five daemons, an app, a database, files; kill -9 of the leader; KEEP=1 leaves it running
+demo: setup ## start five nodes with an app, a database and files, then kill the leader; KEEP=1 leaves it running
 	$(BIN)/freecloud demo $(if $(KEEP),--keep) $(addprefix --data ,$(wildcard ../shared/data/relational/nycflights))
 
-quick: ## lint, types, and the tests that start no daemon
+quick: ## run the linters, type checks and the tests that start no daemon
 	@$(TWO_JOBS) lint page-test
 	$(PARALLEL) -n 2 -m "not slow and not soak" --ignore tests/acceptance --ignore tests/browser tests
 
-test: system ## what CI runs: `quick`, and the tests with real daemons
+test: system ## run `quick` and the tests with real daemons, as CI does
 	@$(TWO_JOBS) lint page-test oidc
 	$(PARALLEL) -m "not soak" tests
 
-unit: setup oidc ## the unit tests
+unit: setup oidc ## run the unit tests
 	$(PARALLEL) -m "not soak" tests/unit
 
-sim: setup ## the simulator: SEEDS=n, or SEED=n to replay one
+sim: setup ## run the simulator; SEEDS=n sets the number of seeds, SEED=n replays one
 ifdef SEED
 	$(BIN)/python -m tests.sim.run --seed $(SEED) --trace
 else
 	$(BIN)/python -m tests.sim.run --seeds $(SEEDS) --keep .soak/sim.run
 endif
 
-e2e: setup system oidc $(NODE_STAMP) ## the tests with real daemons
+e2e: setup system oidc $(NODE_STAMP) ## run the tests with real daemons
 	$(PARALLEL) -m "not soak" tests/acceptance tests/browser
 
-conformance: setup system ## comparisons with PostgreSQL, and third-party clients and cases
+conformance: setup system ## compare with PostgreSQL, and run third-party clients and test cases
 	$(PARALLEL) -m "not soak" tests/conformance
 
-fuzz: setup ## parsers against generated input
+fuzz: setup ## fuzz the parsers
 	$(PYTEST) tests/fuzz
 
-bench: setup ## the benchmarks, each compared with a peer
+bench: setup ## run the benchmarks at small sizes
 	$(BIN)/python -m bench
 
-soak: setup oidc $(NODE_STAMP) ## all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
+soak: setup oidc $(NODE_STAMP) ## run all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
 	@sh tests/system-packages.sh soak
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 
-lint: python-lint page-lint ## ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
+lint: python-lint page-lint ## run ruff, mypy strict, import-linter; tsc, ESLint and Prettier for the dashboard
 
 python-lint: setup
 	$(BIN)/ruff check .
@@ -112,9 +112,9 @@ python-lint: setup
 docs: setup ## rewrite the generated parts of docs/
 	$(BIN)/python -m tests.tools.docs
 
-lock: setup ## pin the dependencies anew
+lock: setup ## upgrade and pin the Python dependencies
 	$(BIN)/pip-compile -q --upgrade --allow-unsafe --strip-extras --generate-hashes --no-emit-index-url --no-emit-trusted-host --no-emit-find-links requirements-dev.in -o requirements-dev.txt
 	$(BIN)/pip-compile -q --strip-extras --generate-hashes --no-emit-index-url --no-emit-trusted-host --no-emit-find-links -c requirements-dev.txt requirements.in -o requirements.txt
 
-clean: ## remove what the other targets made
+clean: ## remove .venv, node_modules, build output and caches
 	rm -rf $(VENV) dashboard/node_modules tests/providers/oidc/node_modules .demo build dist *.egg-info .mypy_cache .ruff_cache .hypothesis

@@ -1,6 +1,6 @@
-"""The figures this project claims, each measured by a program of its own, beside a peer where there is one.
+"""Benchmarks for the project's claims, one program each, compared with another system (the peer) where one exists.
 
-`python -m bench` lists and runs them; `python -m bench.join --count 50` runs one at a size of your choice;
-`python -m bench.soak` runs the full sizes and logs to bench/results/. `harness` is the frame they share,
-`samples` its arithmetic. They see a mesh from outside only: by the command, the API and /proc.
+`python -m bench` lists and runs them, `python -m bench.join --count 50` runs one at a chosen size, and `python -m
+bench.soak` runs the full sizes and logs to bench/results/. They share `bench.harness` and the statistics in
+`bench.samples`. They observe a mesh only from outside, through the CLI, the API and /proc.
 """

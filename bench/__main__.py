@@ -1,4 +1,4 @@
-"""`python -m bench`: every claim, listed and run; names choose some, `--full` takes the sizes they are made with."""
+"""List and run all benchmarks, or only the named ones. They use small sizes unless `--full` is given."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from bench.machine import ROOT
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("names", nargs="*", choices=[[], *CLAIMS], metavar="NAME", help=", ".join(CLAIMS))
-    parser.add_argument("--full", action="store_true", help="the sizes that the claims are made with")
-    parser.add_argument("--list", action="store_true", help="say what is claimed and run nothing")
+    parser.add_argument("--full", action="store_true", help="use the full sizes that the claims refer to")
+    parser.add_argument("--list", action="store_true", help="list the claims without running them")
     options = parser.parse_args()
     names = options.names or list(CLAIMS)
     for name in names:

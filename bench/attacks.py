@@ -1,10 +1,10 @@
-"""Claim: under attack a node serves others at most twice as slowly as while the same attack goes elsewhere.
+"""Claim: an attack on a node at most doubles its latency, compared with the same attack on another node.
 
-Two hundred addresses attack one port of a node with default limits (`tests.e2e.attackers`). They and the app that they
-ask for have one processor; the daemon, an honest caller and another app share the other one. The caller has an ordinary
-address and uses the attacked door: its app through the ingress, the API with a token, a member's link. Beside it the
-same attack goes to a node of another mesh, on the attackers' processor. A sample is of a thousand requests, from when
-the attack has set in; `expiries` goes on from there.
+Two hundred addresses attack one port of a node with default limits (`tests.e2e.attackers`). The attackers and their
+target app share one CPU; the daemon, a legitimate client and a second app share the other. That client has an ordinary
+address and uses the attacked port: the ingress, the API with a token, or a link between nodes. For the baseline, the
+same attack hits a node of another mesh on the attackers' CPU. A sample is a thousand requests, starting once the attack
+is under way. `bench.expiries` covers longer attacks.
 """
 
 from __future__ import annotations

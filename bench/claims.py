@@ -1,4 +1,4 @@
-"""All claims by name, in the order in which they are run."""
+"""The registry of benchmarks by name, in the order in which they run."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Claim: a cold `freecloud status` costs less than 0.25 s of processor time.
+"""Claim: a cold `freecloud status` uses less than 0.25 s of CPU time.
 
-User and system time of the whole command as the kernel counts it, against one running node. The peer: `etcdctl
-endpoint status`, and beside it what the interpreter alone costs.
+This measures the whole command's user and system time against one running node. It is compared with `etcdctl endpoint
+status` and with the bare Python interpreter.
 """
 
 from __future__ import annotations

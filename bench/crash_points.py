@@ -1,9 +1,10 @@
-"""Claim: a daemon killed at any system call comes back with everything that it promised.
+"""Claim: a daemon killed at any system call recovers everything that it acknowledged.
 
-Points are drawn from the writing calls of start-up (the first one and a restart), join, deploy, compaction and upload,
-a fifth inside each; a kill counts if the daemon died of the call. After each the same home is started again: it must
-serve, decide, and have every secret, token, release and object that was acknowledged. `--count` is the number of kills;
-there is no peer, for a peer's promises are others. Two scenarios go on at once; `--only` takes one moment.
+Crash points are drawn from the writing system calls of startup (first boot and restart), join, deploy, compaction and
+upload, a fifth from each. A kill counts only if the daemon died at that call. The daemon then restarts on the same
+state directory. It must serve requests, commit writes, and have every acknowledged secret, token, release and object.
+Two scenarios run at once. `--count` is the number of kills, and `--only` selects a phase. No other system is compared,
+because their guarantees differ.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Clients that write over HTTP at a given rate whatever became of the last write, give up on a slow answer, and retry.
+"""An open-loop load generator: HTTP clients that write at a fixed rate, time out on slow responses, and retry.
 
-That is the kind that keeps a system down once it is behind: work is done for callers who have left, and their retries
-take the room that it would need to catch up. They are one bare loop over epoll, so that they can ask for much more
-than any server beside them answers.
+Such clients keep an overloaded system down: it works for callers that have left, and their retries use the capacity
+that it needs to catch up. The generator is a bare epoll loop, so it can send far more than the servers can handle.
 
 Source: Bronson et al., "Metastable Failures in Distributed Systems", HotOS 2021, §2.1; Schroeder et al., "Open Versus
 Closed: A Cautionary Tale", NSDI 2006.

@@ -1,10 +1,10 @@
-"""Claim: after any cut of five nodes, all agree within 5 s of its end; in no cut did what is exclusive run twice.
+"""Claim: five nodes converge within 5 s after any partition heals, and an exclusive app never runs twice at once.
 
-Each sample is the slowest of its kind of cut in its long form: three against two for 30 s with leader and exclusive app
-among the two, one-way and partial cuts for 20 s, a minute of flapping, a node cut off for three seconds, a path that
-swallows packets beyond 1,280 bytes while a release is deployed, a daemon stopped for 30 s, clocks that step an hour to
-and fro. Every node is a daemon in a network namespace of its own; agreement is read from all five APIs: one leader, one
-index, everybody alive, everything healthy. There is no peer: nothing else in Debian makes this promise.
+Each sample is the slowest recovery from one kind of fault at full length: a 3-2 split for 30 s with the leader and the
+exclusive app in the minority, one-way and partial partitions for 20 s, a minute of flapping, a node isolated for 3 s, a
+path that drops packets over 1,280 bytes during a deploy, a daemon stopped for 30 s, and clocks that jump an hour back
+and forth. Each daemon has its own network namespace. The nodes have converged when all five APIs report the same leader
+and index, with all nodes alive and healthy. Debian has no system with this guarantee to compare with.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Claim: two hours of faults, one after the other, lose nothing, need nobody, and leave nothing behind in memory.
+"""Claim: two hours of consecutive faults lose no data, need no operator, and leak no memory.
 
-Five nodes, each a daemon in a network namespace of its own; `whereami` on all of them, the exclusive `witness` on one.
-Links are cut in every way of `bench.cuts`, daemons and whole machines are killed, up to three at once, a disk is
-emptied, an app is deployed anew, in an order drawn from a seed, while clerks change the ledger through every node and
-visitors ask for the app. After each fault all have to agree again by themselves, to answer for the app, and to know
-every change that was ever answered. The first two nodes are never killed: their memory and their descriptors tell what
-leaks. `--count` is the number of minutes. There is no peer: promises are counted.
+Five daemons run in separate network namespaces, with the app `whereami` on all and the exclusive app `witness` on one.
+The faults come in a seeded random order: every partition of `bench.cuts`, kills of up to three daemons or whole
+machines at once, a wiped disk, and a redeploy. Meanwhile clients write to the cluster state through every node and send
+app requests. After each fault the nodes must converge unaided, serve the app, and have every acknowledged write. The
+first two nodes are never killed, so their memory and file descriptors reveal leaks. `--count` is the number of minutes.
+No other system is compared.
 """
 
 from __future__ import annotations

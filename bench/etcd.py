@@ -1,4 +1,4 @@
-"""The peer: Debian's etcd-server, as a cluster on this machine with its own defaults, asked by its JSON gateway."""
+"""A local cluster of Debian's etcd-server for comparison, with default settings, accessed through its JSON gateway."""
 
 from __future__ import annotations
 

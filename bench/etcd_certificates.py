@@ -1,4 +1,4 @@
-"""A certificate authority for one etcd cluster, so that its members prove to each other who they are, as ours do."""
+"""A certificate authority for one etcd cluster, so that its members use mutual TLS as freecloud's nodes do."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Claim: attacks that only a limit of time ends cost others no more when that time is up, and all come back at once.
+"""Claim: attacks that only a timeout ends do no extra harm when it expires and all attackers reconnect at once.
 
-As in `attacks`, but a sample lasts until the default limit is past, and those who were thrown out have returned.
-`--count` is the number of times that the limit is passed.
+The setup is that of `bench.attacks`, but a sample lasts until the default timeout has passed and the disconnected
+attackers have returned. `--count` is the number of timeout periods.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Claim: with the leader killed by kill -9, a write is accepted within 2 s and 0.7 of etcd's time (median of 20).
+"""Claim: after kill -9 of the leader, a write succeeds within 2 s and within 0.7 of etcd's time (median of 20).
 
-Both sides are three nodes on this machine with their own defaults, linked by mutual TLS. One client asks the survivors
-in turn, gives each attempt the same time and tries again at once; the figure is from the kill to the first write that
-was acknowledged.
+Each system runs three local nodes with default settings and mutual TLS. One client tries the survivors in turn, with
+the same timeout for each attempt and no backoff. The time runs from the kill to the first acknowledged write.
 """
 
 from __future__ import annotations

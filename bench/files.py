@@ -1,13 +1,13 @@
-"""Claim: objects are put and got as fast as by SeaweedFS, and each is on two disks before anybody is told.
+"""Claim: object PUTs and GETs are as fast as SeaweedFS's, and each object is on two disks before it is acknowledged.
 
-Three daemons beside a master, three volume servers and a filer with S3, three copies each, on one machine and one disk.
-The same clients put new objects and get them again over HTTP; ours wait for fsync on two nodes, theirs for none. How
-much memory the largest process took is printed as well. `--count` is the seconds of each row.
+Three daemons are compared with a SeaweedFS master, three volume servers and a filer with S3. Both keep three copies on
+one machine and one disk. The same clients upload new objects and download them over HTTP. freecloud waits for fsync on
+two nodes, SeaweedFS on none. The largest process's memory is also reported. `--count` is the seconds per measurement.
 
-Theirs are asked at the filer, ours at the node that leads the bucket's group when a round begins: SeaweedFS under load
-keeps the idle daemons from their processors for long enough that another one is elected. What a node that does not lead
-makes of the smaller objects is printed, too, and not counted. Both sides may serve from memory: 64 objects are got
-again and again, of which a daemon keeps 48 open, and all clients get the same large one.
+Requests go to SeaweedFS's filer, and to the freecloud node that leads the bucket's Raft group when each round begins,
+because SeaweedFS under load starves the idle daemons of CPU for long enough to cause elections. Results for smaller
+objects through a follower are reported but not judged. Both systems may serve from memory: 64 objects are read
+repeatedly, of which a daemon keeps 48 open, and all clients read the same large one.
 
 The parts that start with "S3" measure the S3 port; see `bench.files_s3`.
 """

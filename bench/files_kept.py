@@ -1,10 +1,9 @@
-"""Claim: whoever is killed while people put, change and remove files, nothing that was answered is lost or changed.
+"""Claim: killing any node during uploads, overwrites and deletes never loses or corrupts an acknowledged write.
 
-Five daemons that throw away within seconds what nothing refers to. Two clients with keys of their own go through any
-of them, and keep books; three more put the same few objects, also on conditions, and remove, read and list them. One
-daemon after the other is killed with -9 at a random moment and started again. In the end every node has to give every
-object as the books have it, and all that the three were told must be linearizable. `--count` is the number of kills.
-There is no peer: promises are counted.
+Five daemons garbage-collect unreferenced data within seconds. Two clients write their own keys through any node and
+record the results. Three more put (also conditionally), delete, read and list a few shared objects. The daemons are
+killed in turn with kill -9 at random times, and restarted. At the end, every node must return every object as recorded,
+and the shared objects' history must be linearizable. `--count` is the number of kills. No other system is compared.
 """
 
 from __future__ import annotations

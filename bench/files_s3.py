@@ -1,8 +1,8 @@
-"""The S3 parts of `bench.files`: our S3 port beside SeaweedFS's and Garage's, and the memory of a multipart upload.
+"""The S3 parts of `bench.files`: a comparison with SeaweedFS and Garage, and the memory use of a multipart upload.
 
 Each store has three nodes and three copies on this machine. One client signs every request with Signature V4 and an
-unsigned payload, and all three check it. Ours is asked at a node that does not lead the bucket's group, and syncs two
-copies before it answers; with their default settings the other two sync none. Each size starts with empty stores.
+unsigned payload, and all three stores verify it. freecloud is accessed through a follower of the bucket's Raft group,
+and syncs two copies before it responds; by default the other two sync none. Each size starts with empty stores.
 """
 
 from __future__ import annotations

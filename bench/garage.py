@@ -1,4 +1,4 @@
-"""Garage as a peer: three nodes, three copies, and otherwise its default settings."""
+"""A local Garage cluster for comparison: three nodes, three copies, and otherwise default settings."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""Claim: members that are held up cost the others a twentieth of the false deaths that plain SWIM has, for free.
+"""Claim: stalled members cause a twentieth of the false deaths that they cause in plain SWIM, at no extra cost.
 
-One simulator, the same seeds, and the product's own machines; plain SWIM is the same core with Lifeguard's parts out
-and memberlist's constants. Every eighth member is held up again and again, for as long and with such gaps as in the
-paper. Without that, a death must be noticed and known everywhere as fast, and what a member sends may not grow with the
-mesh. The meshes do not depend on each other, and are simulated side by side.
+Both variants run freecloud's state machines in one simulator with the same seeds. Plain SWIM is the same core with
+Lifeguard disabled and memberlist's constants. Every eighth member stalls repeatedly, with the durations and intervals
+of the Lifeguard paper. Without stalls, a death must be detected and disseminated as fast as in plain SWIM, and traffic
+per member must not grow with the mesh. The simulations are independent and run in parallel.
 
-A false death is that of a member which was never held up. Deaths of those that are held up, silent for as long as 33 s,
-are counted on neither side.
+A false death means that a member that never stalled is declared dead. Stalled members are silent for up to 33 s, and
+their deaths count for neither variant.
 """
 
 from __future__ import annotations

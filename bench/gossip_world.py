@@ -1,7 +1,7 @@
-"""Many membership machines in one process, driven from one heap: the product's own, or plain SWIM made of them.
+"""A discrete-event simulation of many gossip members, running either freecloud's protocol or plain SWIM.
 
-A member that is *held up* stands for a machine without processor time, as in the paper: its timers run, and what it
-sends and receives waits.
+A stalled ("held up") member models a CPU-starved machine, as in the paper: its timers run, but its incoming and
+outgoing messages are delayed.
 
 Source: Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2018) §V.
 """

@@ -1,10 +1,11 @@
-"""Claim: with all groups founded and idle a node is as small as without; one that dies is replaced in all within 3 s.
+"""Claim: idle Raft groups do not enlarge a node, and all groups replace a dead leader within 3 s.
 
-Five nodes, and a bucket with a hundred small objects in each of the sixteen groups. First a quiet minute beside three
-etcd nodes, which have one group: memory and processor time as in `bench.idle`, and the groups' files that are open.
-Then the node that leads most groups dies while they sleep, in turns by kill -9, which its kernel tells the others, and
-silently, by SIGSTOP. Nobody asks for a file meanwhile; the figure is until the last of its groups has a leader that has
-committed an entry. `--count` is the seconds of quiet, and ten times the deaths of each kind.
+Five nodes hold a bucket of a hundred small objects in each of the sixteen groups. First, an idle minute measures memory
+and CPU time as in `bench.idle`, and the groups' open files, compared with three etcd nodes, which have one group. Then
+the node that leads the most groups fails while they are quiescent, alternately by kill -9, which closes its
+connections, and silently by SIGSTOP. No files are requested meanwhile. The time runs until each of its groups has a new
+leader that has committed an entry. `--count` is the idle time in seconds; a tenth of it is the number of failures of
+each kind.
 """
 
 from __future__ import annotations

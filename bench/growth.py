@@ -1,9 +1,9 @@
-"""Claim: a mesh grows from one node to twenty and shrinks to four while files go in and out, and nobody notices.
+"""Claim: a mesh grows from one node to twenty and shrinks to four without disrupting uploads or downloads.
 
-Real daemons in three zones, with disks of three sizes; two customers put objects and read them back through any of them
-all the while, and give everything one more try. After each step the nodes have to come to hold their shares, as far as
-zones allow; in the end every object has to be there as it was put. `--count` is the most nodes there are. There is no
-peer: promises are counted.
+Real daemons run in three zones, with three disk sizes. Two clients continuously upload objects and read them back
+through any node, retrying each request once. After each step, every node must reach its share of the data, as far as
+zones allow. At the end, every object must be intact. `--count` is the peak number of nodes. No other system is
+compared.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""One frame for all claims: both sides in turn at the same priority, medians, ratios, and no figure without a basis.
+"""The shared benchmark runner: it measures both systems in turn at equal priority, and reports medians and ratios.
 
-A figure taken while others kept the machine busy is an upper bound. Where it meets its target all the same, the
-claim stands; where it doesn't, nothing is decided, and the report says so. That fails a run of full size only.
+It reports no figure from too few samples. A figure measured while other processes kept the machine busy is an upper
+bound. If it still meets its target, the claim holds. Otherwise it is reported as undecided, which fails only a
+full-size run.
 """
 
 from __future__ import annotations
@@ -261,12 +262,12 @@ def run(claim: Claim, count: int, *, realtime: bool = True, only: Sequence[str] 
 def main(claim: Claim, arguments: Sequence[str] | None = None) -> int:
     """Run one claim as a program: the report on stdout, and its `status` as the exit status."""
     parser = argparse.ArgumentParser(prog=f"python -m bench.{claim.name}", description=claim.text)
-    parser.add_argument("--count", type=int, help=f"samples (smoke {claim.smoke}, full {claim.full})")
-    parser.add_argument("--full", action="store_true", help="the size that the claim is made with")
+    parser.add_argument("--count", type=int, help=f"size of the run (default {claim.smoke}, full {claim.full})")
+    parser.add_argument("--full", action="store_true", help="use the full size that the claim refers to")
     if claim.parts:
-        parser.add_argument("--only", action="append", choices=claim.parts, help="this part alone; may be repeated")
-    parser.add_argument("--ordinary", action="store_true", help="do not ask for real-time priority")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the report there as well")
+        parser.add_argument("--only", action="append", choices=claim.parts, help="run only this part; repeatable")
+    parser.add_argument("--ordinary", action="store_true", help="run without real-time priority")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the report to FILE as JSON")
     options = parser.parse_args(arguments)
     count = options.count or (claim.full if options.full else claim.smoke)
     report = run(claim, count, realtime=not options.ordinary, only=vars(options).get("only") or ())

@@ -1,11 +1,10 @@
-"""Claim: a leader that gets a tenth of its processor, or whose disk hangs, is replaced within ten seconds; and a node
-that is so slow, or loses one packet in a hundred, does not slow down what others serve: their 99th percentile stays
-within twice what it was.
+"""Claim: a slow leader is replaced within 10 s, and a slow or lossy node at most doubles the others' p99 latency.
 
-Three daemons beside three members of etcd under mutual TLS, each with a file system of its own that can be frozen, or,
-for the lost packets, a network namespace. A leader is slowed after it has led undisturbed for some seconds; the worst
-time counts. What others serve is an app's answers, and writes to the ledger while a follower is hindered, or while
-the leader loses packets.
+A slow node gets a tenth of its CPU or has a hung disk; a lossy one drops 1% of its packets. Three daemons are compared
+with three etcd members under mutual TLS. Each has its own file system that can be frozen or, for packet loss, its own
+network namespace. A leader is slowed after it has led undisturbed for a few seconds, and the worst time counts. Latency
+is measured for app requests, and for writes to the cluster state while a follower is degraded or the leader loses
+packets.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The servers of ours that `bench.http` measures, each as a program.
+"""Runs the freecloud servers that `bench.http` measures as standalone programs, on the daemon's event loop.
 
-`python -m bench.hosted asgi PORT`, `… relay PORT TO`: the engine and the ingress on the loop that a daemon has.
+`python -m bench.hosted asgi PORT` runs the HTTP engine, and `python -m bench.hosted relay PORT TO` the ingress.
 """
 
 from __future__ import annotations

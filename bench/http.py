@@ -1,10 +1,10 @@
-"""Claim: a small ASGI answer costs no more than uvicorn's, and the ingress relays at least 0.35 × what nginx does.
+"""Claim: a small ASGI response costs no more than in uvicorn, and the ingress reaches 0.35 × nginx's throughput.
 
-One core for the server, 64 connections kept open by wrk on the others; the servers take turns, each started anew, and
-each must answer with the same bytes. The relay's upstream is an nginx that answers from memory. What wrk gets from that
-upstream straight is printed beside it: a relay near it was not measured to its limit. Then a whole daemon gets that
-load, at its API and at its ingress with nginx deployed behind it: another member's calls may take three times as long
-as without.
+The server gets one core, and wrk keeps 64 connections open from the others. The servers run in turn, each freshly
+started, and must return the same bytes. The proxies' upstream is an nginx that responds from memory. Its direct
+throughput is also reported, because a proxy that comes close to it was not saturated. Then a full daemon gets the same
+load, on its API and on its ingress with nginx deployed behind it. RPCs from another node may then take at most three
+times as long as without load.
 """
 
 from __future__ import annotations

@@ -1,13 +1,15 @@
-"""Claim: a quiet node takes less than 50 MB and less than 1 % of a core.
+"""Claim: an idle node uses less than 50 MB and less than 1% of a core.
 
-A fresh mesh of five, every port used once (mesh, API by socket and TCP, ingress), then 60 s of quiet: PSS of each
-node's process tree from smaps_rollup, processor time from /proc/PID/stat. The same is taken again with a thousand
-tables in the SQL database, whose process has ended by then, and 10 MB more are allowed; with whereami deployed, a
-shim's share by itself (an app's own memory is its owner's); and once more some minutes after a load like that of
-`no_failed_request`, with its updates and deaths. The worst node counts. The peer: three etcd nodes over the same
-minute. `--count` is the seconds of quiet; the load lasts about as long, and the rest after it five times.
+A new five-node mesh has every port used once (mesh, API over Unix socket and TCP, ingress) and then idles for 60 s.
+Memory is the PSS of each node's process tree from smaps_rollup, and CPU time comes from /proc/PID/stat. The worst node
+counts, and is compared with three etcd nodes over the same minute.
 
-The part `hosted` is a fresh mesh of three in network namespaces: a trusted gateway and a hosted node, each behind nginx
+The measurement is repeated with a thousand SQL tables after the SQL process has exited, allowing 10 MB more; with
+whereami deployed, reporting its shim separately and excluding the app's own memory; and a few minutes after a load like
+that of `bench.no_failed_request`, with its updates and kills. `--count` is the idle time in seconds. The load lasts
+about as long, and the pause after it five times as long.
+
+The part `hosted` is a new three-node mesh in network namespaces: a trusted gateway and a hosted node, each behind nginx
 with TLS, and a laptop behind NAT that is linked to both by WebSocket.
 """
 

@@ -1,8 +1,8 @@
-"""Claim: a million small objects are listed at 20,000 keys a second and more, and take next to no memory.
+"""Claim: a million small objects are listed at 20,000 keys a second or more, and use almost no memory.
 
-The index by itself: entries as the ledger brings them, applied in batches, made to last by a thread meanwhile. The peer
-is SQLite as Python brings it, unsealed, with the same keys and records in one table and in batches as large: no
-conditions, no counts, no answers. `--count` is the number of objects.
+This measures the object index alone: Raft entries are applied in batches while a thread syncs them to disk. The
+baseline is Python's own SQLite, unencrypted, with the same keys and records in one table and the same batch size, but
+without preconditions, counters or stored results. `--count` is the number of objects.
 """
 
 from __future__ import annotations

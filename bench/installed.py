@@ -1,4 +1,4 @@
-"""What stands beside us in a figure, installed where that may be done: Debian's packages, and Python's own servers."""
+"""Installs the systems that the benchmarks compare with, where permitted: Debian packages and Python servers."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Claim: a node is in the mesh within a second of `freecloud join`, at the 99th percentile of 50 joins (target 1 s).
+"""Claim: a node is in the mesh within 1 s of `freecloud join`, at the 99th percentile of 50 joins.
 
-From the start of the command to the inviter's list showing the node alive. Each joiner is a real daemon in a fresh
-home; it is removed again, so that the mesh stays at three. The peer: `member add` and the start of an etcd member,
-until the others list it as started.
+The time runs from the start of the command until the inviting node lists the new one as alive. Each new node is a real
+daemon with an empty state directory, and is removed afterwards so that the mesh stays at three. The comparison is
+etcd's `member add` and the member's startup, until the others list it as started.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Claim: the ledger takes more writes a second than etcd does, and its slowest are faster.
+"""Claim: writes to the cluster state have higher throughput and lower tail latency than etcd's.
 
-Three daemons beside three members of etcd on the same disk, both with mutual TLS between them; 100-byte values from 1,
-16 and 64 clients of another process, each waiting for its answer. etcd's are h2load, by gRPC, a call for each write.
-Ours write as the clients of a daemon do: over one link, where the writes that are ready at one moment travel in one
-call. Much of the lead is owed to that, so the figure with a call for each write stands beside it. What ours get from a
-node that answers at once is their own ceiling, which has to be three times the result.
+Three daemons and three etcd members use the same disk, both with mutual TLS. In another process, 1, 16 and 64 clients
+write 100-byte values, each waiting for its response. etcd is driven by h2load over gRPC, with one call per write.
+freecloud's clients work as a daemon's do: they share one link, and concurrent writes are batched into one call.
+Batching explains much of the lead, so the figure with one call per write is also reported. The clients' own ceiling,
+measured against a no-op server, must be at least three times the result.
 """
 
 from __future__ import annotations

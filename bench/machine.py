@@ -1,4 +1,4 @@
-"""What a figure was taken on: commit, machine, date, priority, and how busy others kept the machine meanwhile."""
+"""Records the conditions of a measurement: commit, machine, date, priority and background load."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Meshes of real daemons to measure: made in a folder of their own, gone afterwards."""
+"""Temporary meshes of real daemons for benchmarks, each in its own folder."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Claim: while a hostile app floods its node, its neighbour's median latency stays within twice the undisturbed one.
+"""Claim: a hostile app at most doubles the median latency of another app on the same node.
 
-One node; the neighbour is asked through the ingress at a steady pace, each request on a connection of its own, first
-in peace and then in the same minute while the hostile app forks, or fills its disk, its log or its memory. A ratio for
-each kind of trouble, the median of several rounds; p99s for information, where there are enough requests for one.
+The second app gets requests through the ingress at a steady rate, each on a new connection. It is measured undisturbed,
+and again within the same minute while the hostile app forks or fills its disk, log or memory. The ratio for each kind
+of abuse is the median of several rounds. The p99 is shown for information if there are enough requests.
 """
 
 from __future__ import annotations

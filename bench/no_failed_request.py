@@ -1,10 +1,9 @@
-"""Claim: at 100 GETs a second, no request fails whose response had not begun, whatever happens to the replicas.
+"""Claim: at 100 GETs a second, no request fails before its response has begun, whatever happens to the replicas.
 
-Five nodes, three replicas, a client that retries nothing and asks the nodes in turn. Round after round: a rolling
-update, a scale-down, kill -9 of a whole node that has a replica, the leader where it has one; or a node that falls
-silent instead, its connections open. `--count` is the number of requests of each load: plain GETs, a mix with slow
-answers, streams and POSTs, which must not be done twice, and GETs that a node's silence strikes.
-There is no peer: a promise is counted, not timed.
+Five nodes run three replicas. The client sends to the nodes in turn and never retries. Each round has a rolling update,
+a scale-down, and kill -9 of a whole node with a replica, preferably the leader. In a variant, a node hangs with its
+connections open instead. `--count` is the number of requests in each workload: plain GETs; a mix of slow responses,
+streams and POSTs, which must not run twice; and GETs during a node's hang. No other system is compared.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Clients that put objects, or get them, in a process of their own: `python -m bench.object_load`, told by stdin.
+"""A load generator for object PUTs and GETs, run as `python -m bench.object_load` and configured through stdin.
 
-Plain sockets and connections that stay open, for what is measured are the stores. Each object that is put is another
-one in each of its MiB, and nothing can make it smaller, so that nobody gets by with less than all of its bytes.
+It uses plain sockets and persistent connections, so that the stores are the bottleneck. Every uploaded MiB is unique
+and incompressible, so no store gains from deduplication or compression.
 """
 
 from __future__ import annotations

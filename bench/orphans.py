@@ -1,7 +1,8 @@
-"""Claim: a daemon that is gone for 60 s leaves nothing of its apps: no process, no shim, no control group.
+"""Claim: once a daemon has been gone for 60 s, its apps leave no process, shim or cgroup behind.
 
-The real time, where `tests/acceptance/test_outlive.py` shortens it. Until then they must live: that is what a restart
-of the daemon needs. There is no peer: the target is 60 s, 10 s of grace for the app, and what it takes to look.
+This uses the real timeout, which `tests/acceptance/test_outlive.py` shortens. The apps must keep running until then, so
+that they survive a daemon restart. The target is 60 s, plus the app's 10 s grace period and the time to check. No other
+system is compared.
 """
 
 from __future__ import annotations

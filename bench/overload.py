@@ -1,11 +1,10 @@
-"""Claim: ten times the load, and then the death of all daemons at once, leave nothing behind: within ten seconds the
-mesh answers nine tenths of the writes that it answered before, and retries stay few.
+"""Claim: within 10 s of a tenfold overload or a crash of all daemons, write throughput is back to 90%.
 
-Three daemons beside three members of etcd, and the same clients for both (`bench.crowd`): by HTTP through all three
-nodes, a second of patience, three retries, and no budget for them. 300 writes a second are begun all the while, and for
-half a minute 3,000, whether or not the last were answered. Then all nodes are killed by kill -9 and started again. It
-is over when the first of three good seconds in a row has ended. The worst round counts. What is held to 1.2 are the
-daemons' own attempts: those of such clients are as many as the load is too much.
+Three daemons and three etcd members get the same open-loop clients (`bench.crowd`): HTTP through all three nodes, a 1 s
+timeout, three retries and no retry budget. The clients start 300 writes a second, rising to 3,000 for 30 s. Then all
+nodes are killed with kill -9 and restarted. Recovery ends after the first of three consecutive good seconds, and the
+worst round counts. Retries must also stay rare. The limit of 1.2 attempts per write applies to the daemons' own
+attempts, because those of such clients grow with the overload.
 """
 
 from __future__ import annotations

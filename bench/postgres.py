@@ -1,4 +1,4 @@
-"""The peer: Debian's PostgreSQL 15 on this machine, with one synchronous standby; every commit is on two disks."""
+"""A local PostgreSQL 15 from Debian for comparison, with one synchronous standby, so each commit is stored twice."""
 
 from __future__ import annotations
 

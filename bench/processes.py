@@ -1,4 +1,4 @@
-"""A node's processes as the kernel counts them: memory from smaps_rollup, processor time from stat."""
+"""Measures a node's processes through /proc: memory from smaps_rollup, and CPU time from stat."""
 
 from __future__ import annotations
 

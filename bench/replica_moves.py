@@ -1,9 +1,8 @@
-"""Claim: a node that runs a replica is killed with all it runs; the replica is healthy elsewhere within 10 s (median
-of 10).
+"""Claim: after a node and its apps are killed, its replica is healthy on another node within 10 s (median of 10).
 
-Five nodes, whereami with three replicas; each node is a victim once, the leader among them, then there is a fresh
-mesh: one that dies again within five minutes is waited for twice as long, by intent. There is no peer of
-this shape in Debian: the figure stands beside its target.
+Five nodes run whereami with three replicas. Each node, including the leader, is killed once, and then a new mesh is
+started, because the scheduler deliberately waits twice as long for a node that fails again within five minutes. Debian
+has no similar system, so the result is compared only with its target.
 """
 
 from __future__ import annotations

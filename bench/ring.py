@@ -1,9 +1,9 @@
-"""Claim: as nodes come and go, next to nothing moves that need not, and each node holds its share to a few percent.
+"""Claim: membership changes move almost no data needlessly, and each node holds its share to within a few percent.
 
-Counted, not timed: how many copies change their node with each change of the members, against the least that any
-balanced placement has to move, and how far the worst node is off its share. The same members go through two placements
-that know no earlier table: tokens on a ring ("virtual nodes") and weighted rendezvous hashing. Both pass over a zone
-that has a copy, as ours does; the better of them stands beside each figure.
+For each change, this counts the copies that move, relative to the minimum for any balanced placement, and the worst
+node's deviation from its share. The same changes are applied to two stateless placements: consistent hashing with
+virtual nodes, and weighted rendezvous hashing. Like freecloud, both skip zones that already have a copy. Each figure is
+compared with the better of the two.
 """
 
 from __future__ import annotations

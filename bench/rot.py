@@ -1,8 +1,8 @@
-"""Claim: thousands of flipped bits in what nodes keep, and never a wrong byte is served, nor an object missing.
+"""Claim: thousands of flipped bits on the nodes' disks never cause a wrong byte or a missing object.
 
-Three daemons, and files of many sizes in all groups. One after the other is ended, 100 bits of its log, snapshots,
-index and chunks are flipped, it is started again, which must need no hand, and then every object is read through it
-and compared. `--count` is the number of such rounds. There is no peer: promises are counted.
+Three daemons hold files of many sizes in all Raft groups. In each round, one daemon is stopped and 100 bits are flipped
+in its log, snapshots, index and chunks. It must restart without manual repair, and every object is then read through it
+and verified. `--count` is the number of rounds. No other system is compared.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Arithmetic of measurements: medians, tails, ratios, and the refusal to make a figure out of too little."""
+"""Benchmark statistics: medians, percentiles and ratios. A figure with too few samples is refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SeaweedFS as the peer: a master, three volume servers and a filer that speaks S3, each object on all three."""
+"""A local SeaweedFS for comparison: a master, an S3 filer, and three volume servers that each store every object."""
 
 from __future__ import annotations
 

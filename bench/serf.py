@@ -1,9 +1,9 @@
-"""Claim: of twenty daemons one dies, and the others know sooner than twenty agents of serf do; on busy processors
-nobody is taken for dead; and news reaches all of them no later than it does there.
+"""Claim: twenty nodes detect a death sooner than serf, spread updates as fast, and see no false death on busy CPUs.
 
-Every daemon and every agent is listened to: a death is timed from the kill to the first that says so, and to the last.
-News is a change of one daemon's gossiped record, and a `serf event` that is not coalesced. The busy time ends with a
-kill that all have to report, which shows that they were heard. What they need at rest stands beside three of etcd.
+Every daemon and serf agent is monitored. Detection is timed from the kill to the first report and to the last. An
+update is a change to one daemon's gossiped record, or an uncoalesced `serf event`. The busy period ends with a kill
+that all members must report, which proves that the monitoring worked. Idle resource use is also compared with three
+etcd members.
 """
 
 from __future__ import annotations

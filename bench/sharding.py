@@ -1,12 +1,12 @@
 """Claim: a query on one shard has a p99 under 50 ms, and an aggregate or top-k over 100,000 rows under 200 ms.
 
-Five nodes hold the table, so the asking node lacks two fifths of it. It is a follower, and one psycopg client sends the
-queries in turn. The peer is a whole table with the same rows in the same mesh. The parts are:
+Five nodes hold the table, so the queried node lacks two fifths of it. That node is a follower, and one psycopg client
+sends the queries in turn. The baseline is an unsharded table with the same rows in the same mesh. The parts are:
 
     loopback    100,000 rows
     distant     the same with a 20 ms round trip between any two nodes, in network namespaces
-    large       1,000,000 rows on loopback, with the peak memory of the asking node
-    writes      pgbench on three nodes: whole tables before and after the mesh has a sharded one, then sharded tables
+    large       1,000,000 rows on loopback, with the peak memory of the queried node
+    writes      pgbench on three nodes: unsharded tables before and after a sharded one exists, then sharded tables
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ The tests run first, then the simulator, then every benchmark. Each part is a se
 another's memory, priority or children. A part that fails is logged with its exit status, and the run continues.
 `--smoke` uses small sizes, and `--only NAME` selects parts. The tables in docs/measurements.md summarize these logs.
 
-A run that was interrupted goes on where it was: a part that has passed with the same code and the same command is not
-run again, unless `--again` says so. Parts that keep their own progress (`--keep`) begin anew when `.soak/` is removed.
+An interrupted run resumes: a part that has passed with the same code and command is skipped, unless `--again` is given.
+Remove `.soak/` to restart the parts that save their own progress (`--keep`).
 """
 
 from __future__ import annotations
@@ -145,9 +145,9 @@ def checkout_digest(root: Path) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.soak", description=__doc__)
     every = parts(smoke=False)
-    parser.add_argument("--smoke", action="store_true", help="small sizes")
+    parser.add_argument("--smoke", action="store_true", help="use small sizes")
     parser.add_argument("--only", action="append", choices=[part.name for part in every], metavar="NAME")
-    parser.add_argument("--again", action="store_true", help="also run what has passed with this code")
+    parser.add_argument("--again", action="store_true", help="rerun parts that already passed with this code")
     parser.add_argument("--results", type=Path, default=RESULTS, metavar="DIR", help="where to write the logs")
     options = parser.parse_args()
     chosen = [part for part in parts(options.smoke) if not options.only or part.name in options.only]

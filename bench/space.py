@@ -1,7 +1,7 @@
-"""Claim: a node's disk holds little more of the files than their bytes, also of small ones.
+"""Claim: stored files, even small ones, take little more disk space than their contents.
 
-Three daemons keep three copies of objects that nothing can make smaller; what their folders of chunks take on the disk
-is compared with three times the objects, and so is what SeaweedFS takes for the same. `--count` is MiB of each size.
+Three daemons store three copies of incompressible objects. The disk usage of their chunk folders is compared with three
+times the objects' size, and so is SeaweedFS's. `--count` is the MiB stored for each object size.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Claim: the SQL database keeps up with PostgreSQL: half of its reads and durable writes, from the same clients.
+"""Claim: the SQL database reaches half of PostgreSQL's read and durable write throughput, with the same clients.
 
-Three daemons beside a PostgreSQL 15 with one synchronous standby, on the same disk, both with fsync; pgbench with
-prepared statements and 1, 16 and 64 clients: one row read, one row inserted, TPC-B's transaction. Then the same
-through psycopg, as most programs come, with an aggregate of 100,000 rows besides; and how long a read takes at the node
-that leads and at another one. All by unix sockets.
+Three daemons are compared with PostgreSQL 15 and one synchronous standby, on the same disk, both with fsync. pgbench
+runs single-row reads, single-row inserts and TPC-B, with prepared statements and 1, 16 and 64 clients. The workloads
+are repeated through psycopg, a typical driver, with an added aggregate over 100,000 rows. Read latency is measured on
+the leader and on a follower. All clients use Unix sockets.
 
 TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all.
 
-The parts `200k-rows` and `2m-rows` take one COPY, a GROUP BY and a join over that many rows, and peak memory.
+The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over that many rows, and peak memory.
 """
 
 from __future__ import annotations

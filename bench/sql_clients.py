@@ -1,6 +1,6 @@
-"""Clients with psycopg, in a process of their own: `python -m bench.sql_clients LOAD CONNINFO CLIENTS SECONDS`.
+"""A psycopg load generator, run as `python -m bench.sql_clients LOAD CONNINFO CLIENTS SECONDS`.
 
-Each is a thread with a connection, and does the same again and again by prepared statements.
+Each client is a thread with its own connection, and repeats one workload with prepared statements.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Claim: a deadlock ends one of both transactions with 40P01 within two seconds, wherever their sessions are.
+"""Claim: a deadlock aborts one of its two transactions with 40P01 within 2 s, whichever nodes they run on.
 
-Two transactions change a row each, and then each other's; the time runs until both have their answer. They are at every
-pair of three nodes, and at one PostgreSQL, which looks for a circle after a second. `--count` is the rounds of a pair.
+Two transactions each update a row and then the other's row. The time runs until both have a response. This is done on
+every pair of three nodes, and on one PostgreSQL server, which checks for deadlocks after a second. `--count` is the
+number of rounds per pair.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Claim: whatever one client asks of the SQL database, others wait at most twice as long, and the daemon never 50 ms.
+"""Claim: a hostile SQL client at most doubles other clients' latency, and never blocks the daemon for 50 ms.
 
-One daemon holds a table of 500,000 rows. A client reads one row after the other, alone and while others do harm
-(`bench.sql_hostile`): they change all rows, compute for ever, want all memory, say a megabyte of SQL, read nothing of
-what they asked for, guess passwords, or come by the thousand. Each has to be told what PostgreSQL would say. Then the
-same beside a client that inserts into a table of its own. A client that waits asks nothing meanwhile, so that a
-percentile hides a standstill: the longest wait is told, too.
+One daemon holds a table of 500,000 rows. A client reads single rows, first alone and then alongside hostile clients
+(`bench.sql_hostile`). Those update all rows, compute forever, exhaust memory, send a megabyte of SQL, never read their
+results, guess passwords, or open thousands of connections. Each must get the response that PostgreSQL would give. The
+test is repeated with a client that inserts into its own table. A blocked client sends no requests, so percentiles hide
+stalls, and the longest wait is reported too.
 
-The daemon's loop counts as blocked for as long as an answer takes, less the time in which it is ready and has no
-processor: among equals of real-time priority a hostile client keeps one for up to 100 ms. The whole is told beside it.
+The daemon's event loop counts as blocked for its response time minus the time it waited for a CPU, because a hostile
+client of equal real-time priority can hold one for up to 100 ms. The total response time is also reported.
 """
 
 from __future__ import annotations

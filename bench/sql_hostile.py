@@ -1,7 +1,7 @@
-"""Clients that harm others with SQL, in a process of their own: `python -m bench.sql_hostile KIND CONNINFO [CONNINFO]`.
+"""Hostile SQL clients, run as `python -m bench.sql_hostile KIND CONNINFO [CONNINFO]`.
 
-The second address is for those who come by TCP. It says "ready" once they are at work, and in the end what they
-were told: how often each SQLSTATE.
+The second address is for clients that use TCP. The program prints "ready" once the clients are running, and at the end
+how often each SQLSTATE was returned.
 """
 
 from __future__ import annotations

@@ -1,14 +1,13 @@
-"""Claim: whoever is killed during SQL transactions, no answer that a client was given is wrong.
+"""Claim: killing any node during SQL transactions never invalidates a result that a client received.
 
-Three daemons, and a pgbench through each; three more clients move money between accounts through any of them, by single
-statements, scripts, and transactions of several rounds, and keep books. The leader's daemon and a follower's are killed
-by turns, with -9 at a random moment, and started again; now and then a process with sessions is killed besides. In the
-end each node has to have what was answered: every transaction that was committed, once; none that was refused with
-anything but 08007; balances that are what the transfers say; and the digest of the others. `--count` is the
-number of daemons killed. There is no peer: promises are counted.
+Three daemons each serve a pgbench. Three more clients transfer money between accounts through any node, using single
+statements, scripts and interactive transactions, and record the results. The leader and a follower are alternately
+killed with kill -9 at random times, and restarted. Sometimes a SQL process is killed too. At the end, each node must
+have every committed transaction exactly once, none that failed with an error other than 08007, balances that match the
+transfers, and the same digest as the other nodes. `--count` is the number of kills. No other system is compared.
 
-Then four daemons hold sharded tables, whose shards keep moving, and a quarter as many leaders, holders and incoming
-holders are killed. The same promises hold, and a client that sums all accounts always gets the same sum or an error.
+Then four daemons hold sharded tables whose shards keep moving. A quarter as many kills hit leaders and the nodes that
+store or are receiving shards. The same guarantees apply, and summing all accounts must give the same total or an error.
 """
 
 from __future__ import annotations

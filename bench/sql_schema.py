@@ -1,8 +1,8 @@
-"""Claim: indexes and keys of a large table are made, and go, while others write, and no write waits for a second.
+"""Claim: creating or dropping indexes and keys on a large table never blocks a concurrent write for a second.
 
-Three daemons hold a table of `--count` thousand rows. One client inserts rows into it, one after the other, another
-makes an index, a unique one and a key, and drops an index. The first index is there when a query that needs it is
-answered at once on each node.
+Three daemons hold a table of `--count` thousand rows. One client inserts rows continuously, while another creates an
+index, a unique index and a key, and drops an index. The first index counts as built when a query that needs it is fast
+on every node.
 """
 
 from __future__ import annotations

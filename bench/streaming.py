@@ -1,8 +1,8 @@
-"""Claim: a file of any size goes in and out through daemons that stay small.
+"""Claim: a file of any size is uploaded and downloaded with bounded daemon memory.
 
-Three daemons keep three copies of one object that nothing can make smaller. It is put through one of them and read
-through another; each piece is compared with what was sent. `--count` is GiB. There is no peer: a daemon's memory has a
-bound of its own.
+Three daemons store three copies of one incompressible object. It is uploaded through one node, downloaded through
+another, and compared with what was sent. `--count` is its size in GiB. Memory is compared with a fixed limit, not with
+another system.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Clients of the ledger in a process of their own.
+"""A load generator for writes to the cluster state, run as a separate process.
 
-`python -m bench.writers HOME MESH CLIENTS WRITES_A_CALL SECONDS HOME@HOST:PORT …`: they are a member of the mesh whose
-daemon was stopped, and write to the one of these nodes that leads: by `ledger.proposals`, each in a session of its own,
-one value after the other. `--null HOME MESH PORT CLIENT` is a node that answers that client at once and writes nothing,
-which tells what the clients themselves can do.
+`python -m bench.writers HOME MESH CLIENTS WRITES_A_CALL SECONDS HOME@HOST:PORT …` uses the identity of a stopped node
+and writes to the leader among the given nodes, through `ledger.proposals`. Each client has its own session and writes
+one value at a time. `--null HOME MESH PORT CLIENT` runs a no-op server for that client, which shows the generator's own
+maximum rate.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Files: put in through any node, sealed before they leave it, kept as three copies, read through any other.
+"""The file store: any node accepts an upload, encrypts it and stores three copies, and any node can read it.
 
-`objects.service.Files` is what people use; `replication.replicator.Copies` brings chunks to their holders and back;
-`index.index_tables.IndexTables` is what the mesh has agreed on; `maintenance.repair.Upkeep` pays debts. Nothing here
-knows how it is called from outside.
+`storage.objects.service.Files` is the entry point. `storage.replication.replicator.Copies` replicates and fetches
+chunks, `storage.index.index_tables.IndexTables` is the Raft-replicated object index, and
+`storage.maintenance.repair.Upkeep` restores missing copies. The package does not depend on the daemon.
 
 Folders:
     chunks/       Chunk encryption and the chunk store on local disk
@@ -10,4 +10,6 @@ Folders:
     index/        The replicated index of buckets and objects
     objects/      Uploading, reading, versioning and sharing objects
     maintenance/  Background repair, rebalancing, scrubbing, expiry and key rotation
+    s3/           The S3 API
+    backends/     Clients of outside storage services
 """

@@ -52,7 +52,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """One content of a key."""
+    """Identifies one version of an object's content."""
 
     size: int
     etag: str

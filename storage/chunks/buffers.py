@@ -1,4 +1,4 @@
-"""Memory to pack and seal chunks in, kept: a cipher fills a MiB sooner than the kernel gives one anew."""
+"""Reusable buffers for compressing and encrypting chunks, because allocating a MiB is slower than encrypting it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class ChunkRoom(threading.local):
-    """Each thread's own, as large as its largest chunk was."""
+    """A thread-local scratch buffer that grows to the size of the thread's largest chunk."""
 
     def __init__(self) -> None:
         self._held = bytearray()
@@ -23,6 +23,9 @@ class ChunkRoom(threading.local):
 
 
 class SmallCompressor(threading.local):
-    """Each thread's own, for some KiB: to make one takes longer than to use it. One for a MiB would keep a MiB."""
+    """A thread-local zstd compressor for inputs of a few KiB, where creating one costs more than using it.
+
+    Large inputs do not use it, because it would then retain a MiB of memory.
+    """
 
     compressor: zstandard.ZstdCompressor | None = None

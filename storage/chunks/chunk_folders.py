@@ -1,12 +1,12 @@
-"""Where chunks lie: 256 folders, called by the first byte of the names in them, and what the files are called.
+"""The on-disk layout of chunk files: 256 folders, selected by the first byte of the chunk's name (its hash).
 
-    3f/3f…                 a chunk of generation 0: its name in hexadecimal, so `b3sum` checks it
-    3f/3f….1a              … of generation 26
-    3f/3f….damaged         what did not have its name any more, until a good copy comes
-    3f/3f….new             being written; after a crash it may be whole
+    3f/3f…                 a chunk of generation 0, named by its hash in hexadecimal, so `b3sum` can verify it
+    3f/3f….1a              the same chunk at generation 26
+    3f/3f….damaged         a copy that failed verification, kept until a good copy arrives
+    3f/3f….new             a write in progress; after a crash it may be complete
 
-A generation stands in the file's name, because it must change atomically, outlive the index and cost no write of its
-own.
+The generation is a counter that protects a chunk that was stored again from a stale deletion. It is part of the file
+name because it must change atomically, survive the loss of the index and need no extra write.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ class ChunkFolders(Protocol):
 
 
 class RealFolders:
-    """Folders of the host's file system.
+    """Chunk folders on the host's file system.
 
-    The first chunk makes all 256: they cost one sync together, and one for each of the first few hundred chunks else.
+    The first chunk creates all 256 folders with one fsync. Creating them on demand would cost one fsync each.
 
     Args:
-        root: Made durably if it isn't there; its parent is.
+        root: Created durably if it is missing. Its parent must exist.
     """
 
     def __init__(self, root: Path) -> None:

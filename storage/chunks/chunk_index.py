@@ -1,7 +1,7 @@
-"""What a node knows of its chunks without opening their files: size, generation, place, when each was last checked.
+"""The interface of the local chunk index: each chunk's size, generation, location and time of last verification.
 
-Nothing here is the truth: the folder of chunks is, and a scan of it makes the index anew. So what the index
-doesn't know may still be there, and what it knows may be gone; who must be sure looks into the folder.
+The index is a cache that a scan of the chunk folders can rebuild. It may miss a chunk that exists or list one that is
+gone, so a caller that needs certainty checks the folder.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from storage.chunks.chunks import name_of
 
 @dataclass(frozen=True, slots=True)
 class NewChunk:
-    """What is to be stored."""
+    """A chunk to be written to the local store."""
 
     name: bytes  # BLAKE3 of the ciphertext
     ciphertext: bytes
@@ -29,7 +29,7 @@ class NewChunk:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a packed chunk lies."""
+    """The segment file and offset of a packed chunk."""
 
     segment: int
     offset: int
@@ -52,7 +52,7 @@ class ChunkTotals:
 
 
 class ChunkIndex(Protocol):
-    """name → entry. Calls may come from several threads."""
+    """Maps chunk names to their index entries. Thread-safe."""
 
     @property
     def is_current(self) -> bool:

@@ -1,15 +1,15 @@
-"""The chunks on one node's disk: large ones in plain files, small ones packed, and an index that a scan makes anew.
+"""A node's chunk store: one file per large chunk, segment files for small chunks, and a rebuildable index.
 
-A chunk that `put` returned for survives a power cut, unless it was told that it may wait. A plain file is named by what
-is in it: temporary file, fsync of both, rename (`plain_chunks`); how small ones are packed says `packed_segments`.
-Every read compares the bytes with the name; what differs is set aside and told as damaged, so that a good copy is
-fetched from elsewhere. No key is needed for any of it: a node that isn't trusted does the same.
+A chunk survives a power failure once `put` returns, unless the caller passed `may_wait`. A large chunk is written to a
+temporary file, synced with its folder and renamed to its hash (`storage.chunks.plain_chunks`). For small chunks see
+`storage.chunks.packed_segments`. Every read verifies the bytes. A corrupt chunk is quarantined and reported as damaged,
+so that a good copy is fetched from another node. The store needs no key, so untrusted nodes use it too.
 
-A *generation* keeps a late deletion from removing what was stored anew meanwhile: a chunk that is put with a
-higher one has that from then on, and a deletion names the one that it means.
+A *generation* keeps a delayed deletion from removing a chunk that was stored again in the meantime: a put can raise the
+chunk's generation, and a deletion names the generation that it applies to.
 
-Everything blocks, and is called from worker threads; changes of chunks whose names begin alike wait for each other,
-reads for nobody.
+All calls block and run in worker threads. Writes to chunks with the same name prefix are serialized. Reads do not wait
+for them.
 """
 
 from __future__ import annotations
@@ -54,15 +54,15 @@ class ChunkStatistics:
 
 
 class ChunkStore:
-    """Open with `ChunkStore.open`; any thread may call it until it is closed.
+    """The chunks on one node's disk. Create it with `ChunkStore.open`. It is thread-safe until closed.
 
     Args:
-        folders: Where the chunks lie.
-        index: What is known of them.
-        reserve_bytes: While less than this is free, no chunk is taken: the node's own log and state come first.
-        wall_clock: Seconds since 1970, for the time of a check.
-        packed_bytes_max: Of ciphertext, for a chunk to be packed.
-        segments: Where those lie, if not in a folder beside the others.
+        folders: The folders that hold the chunk files.
+        index: The chunks' metadata.
+        reserve_bytes: Chunks are rejected while less space is free, to leave room for the node's Raft log and state.
+        wall_clock: Returns Unix time in seconds, to record when a chunk was verified.
+        packed_bytes_max: The largest ciphertext that is packed into a segment.
+        segments: The segment files; by default in a folder next to the chunk folders.
     """
 
     def __init__(

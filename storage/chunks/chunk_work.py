@@ -1,4 +1,4 @@
-"""Sealing, opening and hashing take milliseconds a chunk and let go of the interpreter, so they are done in threads."""
+"""Runs chunk encryption, decryption and hashing in threads, because they take milliseconds and release the GIL."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ResultT = TypeVar("ResultT")
 
 
 class ChunkWork:
-    """The threads of one node."""
+    """A node's threads for CPU-bound work on chunks."""
 
     def __init__(self) -> None:
         self._threads = Threads(max(1, min(WORK_THREADS_MAX, (os.cpu_count() or 1) - 1)))

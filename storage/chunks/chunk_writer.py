@@ -1,4 +1,4 @@
-"""Small chunks on their way to this node's disk: those that come while it is busy are put together, with one sync."""
+"""Group commit for small chunks: chunks that arrive while the disk is busy are written with one fsync."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ class _Coming:
 
 
 class ChunkWriter:
-    """One task for the life of the daemon, with a thread of its own from the first chunk on.
+    """The background task that writes small chunks in batches. Its thread starts with the first chunk.
 
-    How many wait is bounded by whoever calls: each of them has one chunk in memory anyway.
+    The queue needs no limit of its own, because each waiting caller already holds its chunk in memory.
     """
 
     def __init__(self, store: Shelf) -> None:

@@ -1,19 +1,18 @@
-"""Chunks: what a file is cut into, and how a chunk is named, compressed and sealed.
+"""Splits files into chunks, and compresses, encrypts and names each chunk.
 
     plaintext ── keyed hash ──▶ tag ── keyed hash ──▶ chunk key
         └── zstd, if it shrinks ──▶ AES-256-GCM ──▶ ciphertext ── BLAKE3 ──▶ name
 
-Whoever holds a ciphertext can check it against its name, and learns neither what it says nor whether two buckets hold
-the same. Whoever has the bucket's key can tell that two contents are equal by their tags, so a bucket stores what it
-has twice only once.
+A node without the key can verify a ciphertext against its name, but learns neither its content nor whether two buckets
+hold the same data. Under one bucket key, equal contents have equal tags, so chunks are deduplicated within a bucket.
 
-A ciphertext is
+The layout of a ciphertext, with sizes in bytes:
 
-    nonce 12 | sealed: packing 1, length of what follows 4, the plaintext or a zstd frame, zeroes | GCM's tag 16
+    nonce 12 | encrypted: packing 1, payload length 4, the plaintext or a zstd frame, zeroes | GCM tag 16
 
-The zeroes fill it up to whole blocks of the file system, which would occupy them anyway, so that a length tells less
-of what compression made. A full chunk that does not shrink gets none, for there is nothing to hide; nor does one that
-lies in the index, which only those see who may know every length.
+The zeroes pad it to whole file system blocks, which costs no space and reveals less about the compressed size. Two
+kinds of chunk are not padded: a full incompressible chunk, which has nothing to hide, and a chunk stored inline in the
+object index, whose readers may know every length.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ Plain = bytes | memoryview
 
 
 class Packing(IntEnum):
-    """How the plaintext lies in the sealed part; stored in one byte: never renumber."""
+    """Whether a chunk's plaintext is compressed before encryption. Stored in one byte: never renumber."""
 
     PLAIN = 0
     ZSTD = 1
@@ -69,7 +68,7 @@ class Packing(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ChunkRef:
-    """What a bucket's index keeps of a chunk: enough to find it, to open it and to know its like."""
+    """The object index's reference to a chunk: enough to locate it, decrypt it and detect duplicates."""
 
     name: bytes  # BLAKE3 of the ciphertext
     tag: bytes  # keyed hash of the plaintext; never told to who may not read the bucket
@@ -84,13 +83,13 @@ class SealedChunk:
 
 
 class ChunkCipher:
-    """Seals and opens the chunks of one bucket. Holds no state: any thread may use it at any time.
+    """Encrypts and decrypts the chunks of one bucket. Stateless and thread-safe.
 
-    Equal contents get equal names as long as the same release of zstd packs them; another release may pack them
-    otherwise, under another name and just as well. That two contents are equal is told by the tag, never by the name.
+    Equal contents get equal names only under the same zstd release, because another release may compress them
+    differently. To test contents for equality, compare tags and never names.
 
     Args:
-        key: The bucket's, 32 bytes.
+        key: The bucket's key, 32 bytes.
     """
 
     def __init__(self, key: bytes) -> None:

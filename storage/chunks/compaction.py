@@ -1,4 +1,4 @@
-"""Giving back the room of small chunks that were deleted: what is left of their segment moves, a little at a time."""
+"""Reclaims the space of deleted small chunks by moving the live chunks out of sparse segments in small batches."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ REST = 4
 
 
 class Compaction:
-    """One task for the life of the daemon.
+    """The background task that compacts sparse segment files.
 
     Args:
-        store: This node's chunks.
-        jobs: Told of a round that has something to do.
+        store: The local chunk store.
+        jobs: Records the progress of rounds that have work to do.
     """
 
     def __init__(self, store: Shelf, jobs: Jobs) -> None:

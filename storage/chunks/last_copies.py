@@ -1,11 +1,12 @@
-"""The last copy of a large chunk, which nobody waits for: the system writes it when it likes, as with any file.
+"""Deferred fsync for the last replica of a large chunk, which is not part of the write quorum.
 
-So it takes no sync from those who wait for the same disk, and it can be sent while the others are being synced. It
-counts for nothing until it is durable, a minute later at most: whoever vouches for it, or is given it once more, makes
-it so first, and after a crash it is compared with its name (docs/design/storage.md).
+The copy is left to the kernel's writeback, so it does not compete with fsyncs that clients wait for, and can be sent
+while the other copies are syncing. It does not count as a replica until it is durable, at most a minute later. The node
+syncs it earlier if asked to confirm the copy or to store it again, and verifies its hash after a crash
+(docs/design/storage.md).
 
-It is not compared when it comes: the connection has proved that these are the bytes that a trusted node has just named,
-and another holder compares the same ones before anybody is told that they are safe.
+The hash is not verified on arrival: the bytes come over an authenticated connection from the trusted node that just
+hashed them, and another replica verifies the same bytes before the upload is acknowledged.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ UNSYNCED_S = 30.0
 
 
 class LastCopies:
-    """Those on this node; one task for the life of the daemon, which has no timer while there are none.
+    """Stores chunks without fsync, and syncs them later in a background task. No timer runs while none is pending.
 
     Args:
-        store: Its chunks.
-        on_disk: Has something done in a thread.
+        store: The local chunk store.
+        on_disk: Runs a blocking call in a thread.
     """
 
     def __init__(self, store: Shelf, on_disk: Callable[[Callable[[], None]], Awaitable[None]]) -> None:

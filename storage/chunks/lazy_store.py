@@ -1,7 +1,4 @@
-"""This node's chunk store, opened when it is first needed: a node that never held a file has neither index nor library.
-
-Any thread may call it, as the store itself.
-"""
+"""Opens the local chunk store on first use, so a node that never stored a file creates no index and loads no LMDB."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ RESERVE_BYTES = 256 * 1024 * 1024
 
 
 class Shelf:
-    """See `ChunkStore`, whose methods these are."""
+    """A thread-safe wrapper that opens the `ChunkStore` on first use and forwards calls to it."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -1,15 +1,15 @@
-"""The index of chunks in one LMDB file.
+"""The local chunk index, stored in one LMDB file.
 
-Commits are not synced: that costs nothing as long as the process runs. A small file beside it says how the index was
-left, and so what it is good for at the next start:
+Commits are not synced, which is harmless while the process runs. A marker file records how the index was left, and
+decides what happens at the next start:
 
-- closed, and it still has the checksum that it had then: it is used as it is;
-- left open: its pages may be of different ages. A new one is made of the folders, and the old one is asked only for
-  what they would be slow to tell;
-- left open while an old one was being read: that may be what ended the process, so nothing old is read.
+- Closed cleanly, with a matching checksum: the index is reused.
+- Left open: its pages may be inconsistent. It is rebuilt from the chunk folders, and the old index supplies only the
+  facts that are slow to read from them.
+- Left open while an old index was being read: that read may have crashed the process, so no old index is used.
 
-Each value carries a checksum that covers its key, because LMDB hands out a flipped bit as if it were right.
-Names, sizes and times lie in clear here as they do in the folder: the one tells nobody more than the other.
+Each value has a checksum that also covers its key, because LMDB does not detect flipped bits. Names, sizes and times
+are not encrypted, because the chunk folders reveal them anyway.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ _SEGMENT_KEY = struct.Struct(">7sI")  # and so are these
 
 
 class LmdbIndex:
-    """See `ChunkIndex`. One at a time may have the folder open, and none may live on across a fork.
+    """The LMDB implementation of `ChunkIndex`. Open at most one per folder, and never keep it across a fork.
 
     Args:
-        folder: Of the index and of nothing else.
+        folder: A folder that holds only the index.
     """
 
     def __init__(self, folder: Path) -> None:

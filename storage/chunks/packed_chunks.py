@@ -1,9 +1,8 @@
-"""The small chunks of a store: where each lies is in the index, and in the segments, from which a scan makes it anew.
+"""Stores small chunks in segment files and records their locations in the index, which a scan can rebuild.
 
-Of two records of one chunk, which a crash may leave, one is killed when the store is opened; until then the chunk is
-there twice, and never less than once.
+A crash may leave two records of one chunk, but never none. The duplicate is marked dead when the store is opened.
 
-Who calls sees to it that nobody else changes the same chunks meanwhile.
+The caller must prevent concurrent changes to the same chunks.
 """
 
 from __future__ import annotations
@@ -26,12 +25,12 @@ MOVED_BYTES = 1024 * 1024
 
 
 class PackedChunks:
-    """See `ChunkStore`, of which this is a part.
+    """The part of `ChunkStore` that handles small chunks, which share segment files.
 
     Args:
-        segments: Where they lie.
-        index: What is known of them, and of others.
-        now_s: Wall time, for the time of a check.
+        segments: The segment files.
+        index: The chunk index, shared with large chunks.
+        now_s: Returns the wall time, to record when a chunk was verified.
     """
 
     def __init__(self, segments: PackedSegments, index: ChunkIndex, now_s: Callable[[], int]) -> None:

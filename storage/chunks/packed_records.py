@@ -1,13 +1,13 @@
-"""What a segment of packed chunks looks like: a file of records, then zeroes.
+"""The file format of a segment of small chunks: records followed by zeroes. A record, with sizes in bytes:
 
     magic 4, format 1, state 1, 0 2, length 4, unit start 4, generation 8, name 32, 0 4, crc 4 | ciphertext | zeroes
 
-- A record begins at a multiple of 64 bytes, so its header lies in one sector, which a disk writes as a whole. A header
-  can therefore be written over where it is: that is how a chunk gets a higher generation, and how it goes.
-- The *crc* covers the header and where it stands. The ciphertext needs none: the chunk's name is its hash.
-- A *unit* is what one sync covered, and each record says where its unit starts: whatever lies before was durable when
-  it was written. So only the last unit of the last segment can be torn by a crash.
-- Behind a header that makes no sense the next one is searched for, so that rot costs the chunk that it hits.
+- Records are aligned to 64 bytes, so a header fits in one sector, which a disk writes atomically. A header can
+  therefore be overwritten in place, to raise the chunk's generation or to delete it.
+- The *crc* covers the header and its position. The ciphertext needs none, because the chunk's name is its hash.
+- A *unit* is the batch of records that one fsync covered. Each record stores the start of its unit, and everything
+  before that was already durable. So a crash can tear only the last unit of the last segment.
+- After a corrupt header the reader searches for the next valid one, so bit rot loses only the affected chunk.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ HEADER_BYTES = _HEADER.size + _CRC.size
 
 
 class State(IntEnum):
-    """Stored in one byte: never renumber."""
+    """The liveness of a segment record. Stored in one byte: never renumber."""
 
     ALIVE = 1
     DEAD = 2  # deleted, moved to another segment, or not what it was

@@ -1,8 +1,8 @@
-"""Small chunks on a disk, many in one file: what is put together costs one sync, and no file of its own.
+"""Segment files that each hold many small chunks, so that a batch of chunks costs one fsync and no new file.
 
-A segment is filled up to its bound, then the next one begins. It grows by steps of zeroes, so that most writes change
-neither its length nor where it lies: such a sync takes a third of the time. What is in a segment is written over in one
-case alone, a record's header (see `packed_records`).
+A segment is filled to its size limit before the next one starts. It is preallocated with zeroes in steps, so most
+writes change neither its length nor its block allocation, which cuts the fsync time to a third. Only record headers are
+ever overwritten (see `storage.chunks.packed_records`).
 
 Source: Beaver et al., "Finding a needle in Haystack" (OSDI'10), for many small objects in few large files.
 """
@@ -50,12 +50,12 @@ class _Last:
 
 
 class PackedSegments:
-    """All segments of one store. Reads may come from any thread at any time, all else from one at a time.
+    """The segment files of one chunk store. Reads are thread-safe; all other calls must be serialized.
 
     Args:
-        disk: A folder of their own.
-        segment_bytes: The bound of each.
-        step_bytes: By which they grow.
+        disk: A folder that holds only the segments.
+        segment_bytes: The size limit of a segment.
+        step_bytes: The amount that is preallocated at a time.
     """
 
     def __init__(self, disk: Disk, *, segment_bytes: int = SEGMENT_BYTES, step_bytes: int = STEP_BYTES) -> None:

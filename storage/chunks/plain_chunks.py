@@ -1,6 +1,6 @@
-"""The chunks of a store that have files of their own, named by what is in them (see `chunk_folders`).
+"""Stores each large chunk in a file named by its hash (see `storage.chunks.chunk_folders`).
 
-Who calls sees to it that nobody else changes a chunk of the same folder meanwhile.
+The caller must prevent concurrent changes to chunks in the same folder.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ UNSYNCED_MAX = 1024
 
 
 class PlainChunks:
-    """See `ChunkStore`, of which this is a part.
+    """The part of `ChunkStore` that handles large chunks, with one file each.
 
     Args:
-        folders: Where they lie.
-        index: What is known of them, and of others.
-        now_s: Wall time, for the time of a check.
+        folders: The folders that hold the chunk files.
+        index: The chunk index, shared with small chunks.
+        now_s: Returns the wall time, to record when a chunk was verified.
     """
 
     def __init__(self, folders: ChunkFolders, index: ChunkIndex, now_s: Callable[[], int]) -> None:

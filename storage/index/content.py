@@ -1,11 +1,11 @@
-"""How an object's chunks are listed: packed references, and lists of lists for what is large.
+"""Encodes an object's list of chunks as packed references, with indirect lists for large objects.
 
-A list of references is itself put into a chunk when it is long, so that a record in the index stays small whatever it
-stands for, and a range of 5 TiB is found by reading two lists.
+A long list of references is itself stored as a chunk. An index record therefore stays small for any object size, and
+locating a range in a 5 TiB object reads only two lists.
 
-    WITHIN    a ref and its chunk
+    WITHIN    a ref and its chunk, inline in the record
     depth 0   refs ─► chunks
-    depth 1   refs ─► lists of 8,192 refs ─► chunks                  (8 GiB a list)
+    depth 1   refs ─► lists of 8,192 refs ─► chunks                  (8 GiB per list)
 """
 
 from __future__ import annotations

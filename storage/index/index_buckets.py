@@ -1,4 +1,4 @@
-"""The index's table of buckets: what each of them holds is counted with every entry, and written down once a batch."""
+"""The bucket table of the object index. Usage counters change with each log entry and are written once per batch."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ FOUND_MAX = 64
 
 @dataclass(frozen=True, slots=True)
 class BucketFacts:
-    """One bucket as it is now."""
+    """A bucket's current settings and usage counters."""
 
     number: int  # by which its objects are found
     name: str
@@ -56,7 +56,7 @@ class BucketFacts:
 
 
 class Buckets:
-    """The table. See `IndexTables` for what its entries mean."""
+    """Reads and writes the bucket table. `IndexTables` decides how log entries change it."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state

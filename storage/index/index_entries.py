@@ -1,7 +1,7 @@
-"""What is agreed on about files: buckets, objects, and the entries that change them.
+"""The replicated records of buckets and objects, and the Raft log entries that change them.
 
-An object's bytes lie in chunks; here stands which ones. They are listed in the record itself as long as they are few,
-else in chunks of their own, as deep as it takes. A small object's only chunk lies in the record.
+An object's record identifies its chunks. A short chunk list is stored in the record, and a long one in a tree of
+further chunks. A small object's only chunk is stored inline in the record.
 
 Source: the semantics of conditional writes are HTTP's (RFC 9110 section 13).
 """
@@ -37,7 +37,7 @@ Fields = tuple[tuple[str, str], ...]
 @INDEX.message("files.content")
 @dataclass(frozen=True, slots=True)
 class Content:
-    """Where an object's bytes are."""
+    """An object's size, its chunk references, and the generation of the key that encrypts it."""
 
     size_bytes: int
     depth: int  # 0: `refs` are of its chunks; more: of chunks that list the next level; WITHIN: they hold the bytes
@@ -48,7 +48,7 @@ class Content:
 @FILES.message("files.make-bucket")
 @dataclass(frozen=True, slots=True)
 class MakeBucket:
-    """Refused as `conflict` if there is one of this name."""
+    """Create a bucket. Rejected as `conflict` if the name is taken."""
 
     name: str
     bucket_id: str  # by which its keys are found
@@ -58,7 +58,7 @@ class MakeBucket:
 @FILES.message("files.remove-bucket")
 @dataclass(frozen=True, slots=True)
 class RemoveBucket:
-    """Refused as `conflict` while it holds anything."""
+    """Delete a bucket. Rejected as `conflict` unless it is empty."""
 
     name: str
 
@@ -66,14 +66,14 @@ class RemoveBucket:
 @FILES.message("files.set-quota")
 @dataclass(frozen=True, slots=True)
 class SetQuota:
-    """What is in the bucket stays there, also if it is more."""
+    """Set a bucket's quota. Existing objects stay, even if they exceed it."""
 
     name: str
     quota_bytes: int  # 0: none
 
 
 class Versioning(Enum):
-    """What becomes of an object that is put again or removed; as in S3 a bucket never returns to `NEVER`."""
+    """Whether a bucket keeps overwritten and deleted objects. As in S3, a bucket never returns to `NEVER`."""
 
     NEVER = "never"  # it is gone, as in a bucket that nobody asked to keep anything
     ON = "on"  # it stays as an old version
@@ -83,7 +83,7 @@ class Versioning(Enum):
 @FILES.message("files.set-versioning")
 @dataclass(frozen=True, slots=True)
 class SetVersioning:
-    """Old versions stay where they are."""
+    """Set a bucket's versioning state. Existing old versions are kept."""
 
     name: str
     versioning: Versioning
@@ -91,7 +91,7 @@ class SetVersioning:
 
 @dataclass(frozen=True, slots=True)
 class Expiry:
-    """What becomes of objects whose keys begin so, without anybody's doing. None: nothing."""
+    """A lifecycle rule that deletes objects or old versions under a key prefix. An age of None means no expiry."""
 
     prefix: str
     after_s: int | None  # since it was put an object is removed, as if somebody did
@@ -102,7 +102,7 @@ class Expiry:
 @FILES.message("files.set-expiry")
 @dataclass(frozen=True, slots=True)
 class SetExpiry:
-    """Instead of what was set before."""
+    """Replace all expiry rules of a bucket."""
 
     name: str
     expiry: tuple[Expiry, ...]
@@ -111,9 +111,9 @@ class SetExpiry:
 @FILES.message("files.expire")
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """Remove those of these versions whose time has come; whoever proposes this may have seen them as they were.
+    """Delete the listed versions that are due. Each is checked again, because the proposer's view may be stale.
 
-    With none of them it tells what time it is: whatever is put from then on is no older.
+    With an empty list it only advances the bucket's clock: later writes get no timestamp before `now_ms`.
     """
 
     bucket: str
@@ -124,9 +124,10 @@ class Expire:
 @FILES.message("files.put-object")
 @dataclass(frozen=True, slots=True)
 class PutObject:
-    """The object's bytes are on their holders already.
+    """Create or replace an object whose chunks are already replicated.
 
-    `if_match`, `if_none_match`: entity tags, or ("*",) for any; () asks for nothing. Refused as `precondition`.
+    `if_match` and `if_none_match` hold entity tags, ("*",) for any, or () for no condition. If a condition fails, the
+    entry is rejected as `precondition`.
     """
 
     bucket: str
@@ -143,7 +144,7 @@ class PutObject:
 @FILES.message("files.delete-object")
 @dataclass(frozen=True, slots=True)
 class DeleteObject:
-    """Where versions are kept, a `DeleteMarker` is its newest one then."""
+    """Delete an object. In a versioned bucket, a `DeleteMarker` becomes its newest version."""
 
     bucket: str
     key: str
@@ -153,7 +154,7 @@ class DeleteObject:
 @FILES.message("files.reseal-object")
 @dataclass(frozen=True, slots=True)
 class ResealObject:
-    """The same bytes under a newer key; refused as `conflict` if the object's are not where they were any more."""
+    """Point an object at its re-encrypted chunks. Rejected as `conflict` if its content has changed meanwhile."""
 
     bucket: str
     bucket_id: str
@@ -165,7 +166,7 @@ class ResealObject:
 @FILES.message("files.delete-version")
 @dataclass(frozen=True, slots=True)
 class DeleteVersion:
-    """For good. If it was the newest, the one before it is that again."""
+    """Delete a version permanently. If it was the newest, the previous version becomes current."""
 
     bucket: str
     key: str
@@ -175,7 +176,7 @@ class DeleteVersion:
 @FILES.message("files.restore-version")
 @dataclass(frozen=True, slots=True)
 class RestoreVersion:
-    """Put an old version once more, without its bytes; it stays where it is, too."""
+    """Make a copy of an old version current, reusing its chunks. The old version is kept."""
 
     bucket: str
     key: str
@@ -185,7 +186,7 @@ class RestoreVersion:
 @FILES.message("files.reseal-version")
 @dataclass(frozen=True, slots=True)
 class ResealVersion:
-    """As `ResealObject`, of a version that may have become an old one meanwhile."""
+    """Point a specific version, current or old, at its re-encrypted chunks, like `ResealObject`."""
 
     bucket: str
     bucket_id: str
@@ -257,7 +258,7 @@ Change = (
 @INDEX.message("files.object")
 @dataclass(frozen=True, slots=True)
 class StoredObject:
-    """One object as it is now."""
+    """The index record of an object: its key, metadata and chunk references."""
 
     key: str
     etag: str
@@ -270,7 +271,7 @@ class StoredObject:
 @INDEX.message("files.delete-marker")
 @dataclass(frozen=True, slots=True)
 class DeleteMarker:
-    """Stands among an object's versions where it was removed."""
+    """A version that records the deletion of an object, as in S3."""
 
     key: str
     modified_ms: int  # the leader's clock
@@ -282,7 +283,7 @@ Past = StoredObject | DeleteMarker
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """What an object is, or was."""
+    """A current or old version of an object, with its number."""
 
     number: int  # later ones have higher numbers; for its name see `index_rules.version_name`
     is_newest: bool
@@ -296,7 +297,7 @@ class Version:
 )
 @dataclass(frozen=True, slots=True)
 class BucketSettings:
-    """What was set for a bucket; written only if something was."""
+    """A bucket's versioning and expiry settings. They are stored only once something has been set."""
 
     versioning: Versioning = Versioning.NEVER
     expiry: tuple[Expiry, ...] = ()

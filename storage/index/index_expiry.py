@@ -1,4 +1,4 @@
-"""When a version's time has come: the same on every node, and for whoever looks for such versions."""
+"""Deterministic rules for when an object version expires, shared by the expiry scan and the state machine."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The index's tables of objects: what each is now, and beside it, for buckets that keep them, its old versions.
+"""The object index's two tables of objects: current versions, and old versions in versioned buckets.
 
-The newest version of an object lies among the objects, all others among the versions, so that whoever has none pays
-nothing for them. Where the newest says that the object was removed, it lies there, too. A version that moves from one
-table to the other keeps its number.
+The tables are separate so that unversioned buckets pay nothing for versioning. A delete marker is always in the table
+of old versions, even if it is the newest. A version keeps its number when it moves between the tables.
 """
 
 from __future__ import annotations
@@ -83,7 +82,7 @@ _END = b"\xff"
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """What was found, in the order of the keys."""
+    """One page of a bucket listing, in key order."""
 
     objects: tuple[StoredObject, ...]
     prefixes: tuple[str, ...]  # what keys share up to the delimiter, which is part of it; each stands for one or more
@@ -91,7 +90,7 @@ class Page:
 
 
 class ObjectTables:
-    """Both tables. What is changed here is counted by whoever changes it."""
+    """The tables of current objects and old versions. The caller must update the bucket's usage counters."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state

@@ -1,4 +1,4 @@
-"""What may stand in the index of buckets, and why something is refused: the same words on every node."""
+"""Validation rules and rejection messages of the object index. They must be identical on every node."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""An index of buckets: which objects there are, and where their bytes lie. The part of one group, on every trusted
-node's disk, so that each can answer alone, and more objects may be there than memory holds.
+"""The state machine of one Raft group's object index: its buckets, objects and chunk references.
+
+Every trusted node stores it on disk, so each can serve reads locally, and the index can be larger than memory.
 """
 
 from __future__ import annotations
@@ -99,7 +100,7 @@ def _open_state(folder: Path, key: bytes) -> SqliteState:
 
 
 class _IndexPart(SqlitePart["IndexTables"]):
-    """See `MovedPart`."""
+    """The index's sub-state-machine, which can also import an index from an old ledger snapshot (see `MovedPart`)."""
 
     def check(self, payload: bytes) -> None:
         if payload.startswith(WHOLE_INDEX):
@@ -120,11 +121,11 @@ class _IndexPart(SqlitePart["IndexTables"]):
 
 
 class IndexTables(IndexReader):
-    """The agreed index at one moment.
+    """The replicated object index at one log position, and the code that applies entries to it.
 
     Args:
-        state: Has `INDEX_TABLES`.
-        weight_max: How much the records may take; the same on every replica.
+        state: The SQLite state that contains `INDEX_TABLES`.
+        weight_max: The limit on the total size of the records. It must be equal on all replicas.
     """
 
     def __init__(self, state: SqliteState, *, weight_max: int = WEIGHT_MAX) -> None:

@@ -1,7 +1,7 @@
-"""Where a bucket's index lies: in one of sixteen groups, by its name, so that all about it has one order.
+"""Maps each bucket by name to one of sixteen Raft groups, so that all changes to a bucket are totally ordered.
 
-Buckets that were made before there were groups stay where they are, in the ledger's own log. No more come there, so a
-copy of the ledger that knows of groups knows all of those.
+Buckets created before the groups existed stay in the log of the ledger (the cluster state). No bucket is added there
+afterwards, so a ledger replica that knows the groups also knows all such buckets.
 """
 
 from __future__ import annotations
@@ -68,12 +68,12 @@ def _has_no_quorum(log: Log, *, is_late: bool) -> bool:
 
 
 class Indexes:
-    """All of them, from this node.
+    """Routes this node's reads and proposals to the object index that holds each bucket.
 
     Args:
-        ledger: Has the old one, and names the groups.
-        groups: Have the others; None: this mesh is of before there were any.
-        redundancy: Holds back new objects and buckets until two nodes have them; None: a commit is enough.
+        ledger: The cluster state, which holds the legacy index and lists the Raft groups.
+        groups: The Raft groups with the other indexes, or None if the mesh predates them.
+        redundancy: Holds back new objects and buckets until two nodes have them. With None, a commit is enough.
     """
 
     def __init__(self, ledger: Ledger, groups: Groups | None = None, redundancy: Redundancy | None = None) -> None:

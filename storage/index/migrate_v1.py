@@ -1,10 +1,11 @@
-"""The index of buckets as the first programs with files left it, turned into today's. Imported only when one is met.
+"""Migrates the object index from its earliest formats. Imported only when such data is found.
 
-Until 52c653e6 it lay whole in each snapshot of the ledger. Then it had tables, and 0104fb17 gave those, their records
-and two entries more fields without a new number: so they are known by their shape.
+Until commit 52c653e6 the whole index was part of each ledger snapshot. It then moved to tables. Commit 0104fb17 added
+fields to those tables, their records and two log entries without a new version number, so the formats are recognized by
+their shape.
 
-One replica finds a bucket in its snapshot, another in its tables, a third comes by the entry that made it. All have to
-end with the same rows, so nothing here depends on where something was found.
+A replica may learn of a bucket from a snapshot, from its tables or from the log. All replicas must end with the same
+rows, so the result never depends on the source.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How many of a bucket's objects each of its keys opens: a key that opens none any more can be forgotten."""
+"""Counts a bucket's objects by the generation of their encryption key, so that unused keys can be deleted."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Counting the copies of all that objects need: from the index to the nodes, where `upkeep` goes the other way.
+"""The replica audit: walks the object index and counts the copies of every referenced chunk.
 
-The layout says who should have a chunk, and a node knows only what it has. So nothing else finds an object of which no
-copy is left, or that a node which is about to be removed has the last ones. Nodes answer by their indexes, which know
-nothing of rot: so they read the copies for whose sake another node may go.
+Repair starts from the chunks that a node has. So only the audit finds an object with no copy left, or notices that a
+node about to be removed has the last copies. Nodes answer from their chunk indexes, which cannot detect bit rot, so the
+copies that justify removing another node are also read and verified.
 
 Source: `hdfs fsck`, and the scan by which HDFS ends a decommissioning.
 """
@@ -57,7 +57,7 @@ Readers = Callable[[set[NodeId], set[NodeId]], set[NodeId]]
 
 @dataclass(slots=True)
 class Count:
-    """What a census has found so far. Old versions count as objects, and a chunk once for each that needs it."""
+    """The running totals of a replica audit. Old versions count as objects, and a chunk counts once per object."""
 
     answering: set[NodeId]
     stale: list[int]  # groups without a quorum: they may have objects that this node does not know
@@ -84,7 +84,7 @@ class Count:
 
 @dataclass(slots=True)
 class Spared:
-    """Whether a member may go."""
+    """The result of checking whether a member can be removed without losing chunks."""
 
     left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
     relies_on: set[NodeId] = field(default_factory=set)  # none of them may be removed before it
@@ -101,17 +101,17 @@ def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) ->
 
 
 class Census:
-    """Takes one when it is asked to, and now and then.
+    """Audits the number of copies of all chunks, periodically and on request.
 
     Args:
-        files: What refers to chunks.
-        copies, peers: The ways to them.
-        places: Who should hold what.
-        members: The trusted ones, and what tells one start of each from another.
-        here: Those of them that seem to be alive.
-        guests: All others; what only they have is brought back.
-        jobs: Told of what is under way.
-        note: Told of losses, as (kind, text).
+        files: The objects that reference chunks.
+        copies, peers: Access to the chunks on other nodes.
+        places: Returns the current chunk placement.
+        members: Returns the trusted members, each with a value that changes when it restarts.
+        here: Returns the trusted members that appear to be alive.
+        guests: Returns the untrusted members. Chunks that only they have are copied back.
+        jobs: Records progress.
+        note: Reports losses, as (kind, text).
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Copies that are missing anywhere, and how long it takes to make them: each node knows its own part, and is asked."""
+"""Reports the repair backlog: the missing chunk copies, and the time to restore them. Each node knows its share."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ ASK_S = 2.0
 
 
 class Debts:
-    """Those of this node, and the way to those of others.
+    """Serves this node's repair backlog, and collects the backlogs of other nodes.
 
     Args:
-        peers: How they are asked.
-        server: Where they ask.
-        upkeep: Gives what others lack.
-        moves: Fetches what this node is to hold.
+        peers: Sends requests to other nodes.
+        server: Receives their requests.
+        upkeep: The repair task, which sends the copies that other nodes lack.
+        moves: The rebalancer, which fetches the partitions assigned to this node.
     """
 
     def __init__(self, peers: Peers, server: RpcServer, upkeep: Upkeep, moves: Moves) -> None:

@@ -1,10 +1,11 @@
-"""Objects and old versions that go by themselves, where their bucket wants that (`index_expiry` says when).
+"""Deletes objects and old versions according to their bucket's expiry rules (`storage.index.index_expiry`).
+
 Incomplete multipart uploads expire in every bucket.
 
-The leader looks through such buckets now and then; whoever sets something has it looked at once. Nothing hangs on who
-looks, or how often: each entry is judged anew where it is applied. But what time it is does matter, for a clock that is
-set forward would empty buckets. So no single clock is believed, and no jump before it has lasted (`SteadyTime`); and
-what is put under a leader whose clock is behind counts from the last look (`BucketSettings.reached_ms`).
+The leader scans periodically, and a node that changes a rule scans immediately. Any node may scan at any time, because
+each deletion is checked again when it is applied. A clock that is set forward could empty buckets, however. So the time
+comes from a majority of clocks, and a jump is accepted only after it has persisted (`SteadyTime`). An object written
+under a leader whose clock is behind ages from the last scan (`BucketSettings.reached_ms`).
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ BELIEVED_AFTER_S = 24 * 3600.0
 
 
 class SteadyTime:
-    """What time it is, by a clock that may be set forward by mistake: it is believed when that has lasted for a day."""
+    """A wall clock that ignores a forward jump until it has lasted for a day, because the jump may be a mistake."""
 
     def __init__(self) -> None:
         self._ahead_ms: int | None = None  # of the time since the machine's start
@@ -67,15 +68,15 @@ class SteadyTime:
 
 
 class Expirer:
-    """One task for the life of the daemon.
+    """The background task that deletes expired objects, versions and multipart uploads.
 
     Args:
-        files: Where things expire.
-        ledger: Whose leader looks.
-        now_ms: A time that most of those who decide have reached by their own clocks; None if they could not be asked.
-        jobs: Told of what is under way.
-        note: Told of what was done, as (kind, text).
-        boottime: Seconds that go on counting while the machine sleeps.
+        files: The buckets to scan.
+        ledger: The cluster state. Its leader runs the periodic scan.
+        now_ms: Returns a time that the clocks of a majority of voters have reached, or None if they are unreachable.
+        jobs: Records progress.
+        note: Records an event, as (kind, text).
+        boottime: Returns monotonic seconds that include system suspend.
     """
 
     def __init__(

@@ -1,9 +1,8 @@
-"""Copies on guests, nodes that are not trusted: one of each chunk, beside those of trusted nodes.
+"""Keeps one extra copy of each chunk on an untrusted node.
 
-They count for nothing: no write waits for one, and no copy on a trusted node is spared for one. But whoever has lost
-all others finds them there. Which guest has a chunk is drawn by lot, the same on every node. Of those who hold a chunk
-the first one that is there sees to it, and asks for proofs: a part of the chunk, drawn at random, hashed with a number
-that nobody has heard before. Who does not have the chunk cannot answer.
+These copies are a last resort: no write waits for one, and none replaces a copy on a trusted node. Rendezvous hashing
+selects the untrusted node. The chunk's first live trusted replica sends the copy and spot-checks it, by requesting the
+hash of a random byte range with a fresh nonce. A node cannot compute that without the chunk.
 
 Source: Juels and Kaliski, "PORs: Proofs of Retrievability for Large Files" (2007), §1: spot checks.
 """
@@ -67,7 +66,7 @@ CLEAN_S = 600.0
 
 @dataclass(slots=True)
 class _Part:
-    """One guest's, in one round."""
+    """The results of one round for one untrusted node."""
 
     held: list[bytes] = field(default_factory=list)  # what it says it has
     given: list[bytes] = field(default_factory=list)  # what it took now
@@ -76,21 +75,21 @@ class _Part:
 
 
 class GuestCopies:
-    """One task for the life of the daemon.
+    """The background task that sends extra chunk copies to untrusted nodes and spot-checks them.
 
     Args:
         me: This node.
-        store: Its chunks.
-        peers: How guests are asked.
-        upkeep: Knows which chunks nobody needs.
-        places: Who holds what now, and who the guests are.
-        is_here: Whether a trusted node answers, as far as is known.
-        distrust: Tells the mesh that a guest has lied: nobody gives it or asks it for anything until somebody says so.
-        every_s: From one round to the next.
-        wait: Returns when something changed in the mesh, or at the given time.
-        jobs: Told of what is under way.
-        note: Told of what was found, as (kind, text).
-        rng: Draws what is asked. Who could foresee it would keep just that.
+        store: The local chunk store.
+        peers: Sends requests to the untrusted nodes.
+        upkeep: The garbage collector, which knows the unreferenced chunks.
+        places: Returns the current chunk placement, including the untrusted nodes.
+        is_here: Returns whether a trusted node appears to be alive.
+        distrust: Reports that an untrusted node lied. The mesh stops using it until an operator allows it again.
+        every_s: The interval between rounds.
+        wait: Returns when the mesh changes, or at the given time.
+        jobs: Records progress.
+        note: Records an event, as (kind, text).
+        rng: Chooses the challenges. It must be unpredictable, or a node could store only the challenged bytes.
     """
 
     def __init__(

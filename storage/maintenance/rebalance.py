@@ -1,9 +1,8 @@
-"""Taking over partitions: a node that is to hold one fetches all that its holders have of it, and says when it has it.
+"""Rebalancing: a node fetches the chunks of each partition newly assigned to it, and then reports completion.
 
-The most endangered first: those with the fewest living holders. A few chunks at a time, from whoever gives them first;
-so a node that joins takes a little from each of the others, and none of them is held up. What is written meanwhile
-comes here by itself, for writers know the heirs, and once a holder has said what it has it takes nothing more
-from writers who do not.
+Partitions with the fewest live replicas go first. A few chunks are fetched at a time, from whichever replica responds
+first, so a joining node spreads its load. Concurrent writes are not missed: writers also send to incoming replicas, and
+a replica that has listed its chunks rejects writers that use an older layout.
 """
 
 from __future__ import annotations
@@ -45,18 +44,18 @@ PROPOSE_S = 10.0
 
 
 class Moves:
-    """One task for the life of the daemon.
+    """The background task that fetches the partitions that the layout moves to this node.
 
     Args:
         me: This node.
-        store: Its chunks.
-        copies: The way to those of others.
-        ledger: Says what is to come here, and is told what has.
-        is_here: Whether a node answers, as far as is known.
-        wait: Returns when something changed in the mesh, or at the given time.
-        throttle: Is paid for each chunk.
-        jobs: Told of what is under way.
-        note: Told of what was done, as (kind, text).
+        store: The local chunk store.
+        copies: Access to the chunks on other nodes.
+        ledger: The cluster state, which assigns partitions and records finished moves.
+        is_here: Returns whether a node appears to be alive.
+        wait: Returns when the mesh changes, or at the given time.
+        throttle: The bandwidth limit, charged for each chunk.
+        jobs: Records progress.
+        note: Records an event, as (kind, text).
     """
 
     def __init__(

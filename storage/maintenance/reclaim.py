@@ -36,10 +36,10 @@ MEASURE_S = 1.5
 
 
 class Reclaim:
-    """One task for the life of the daemon.
+    """The background task that collects garbage early while disk space is low.
 
     Args:
-        room_bytes: The space that this node's disk still has for chunks.
+        room_bytes: Returns the space that this node's disk still has for chunks.
     """
 
     def __init__(

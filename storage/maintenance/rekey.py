@@ -1,8 +1,7 @@
-"""Sealing anew what lies under keys that a removed node knows, and forgetting keys that open nothing.
+"""Re-encrypts objects whose keys a removed node knows, and deletes keys that no object uses.
 
-Nothing is noted of how far this is: each object's record says which key opens it, so whoever goes on, here or on
-another node, goes on with what is left. An object that somebody changes meanwhile is his. Which buckets were asked for
-outlives the daemon, and so does the work on them.
+Progress needs no checkpoint: each object's record names its key, so any node can resume. A concurrent write to an
+object wins over its re-encryption. The list of requested buckets is stored, so the work resumes after a restart.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ FAILURES_MAX = 10
 
 
 class KeptNames(Protocol):
-    """A few names that outlive the daemon."""
+    """A short list of names that persists across daemon restarts."""
 
     def read(self) -> Sequence[str]: ...
 
@@ -54,15 +53,15 @@ class KeptNames(Protocol):
 
 
 class Rekey:
-    """One task for the life of the daemon.
+    """The background task that re-encrypts buckets and deletes unused keys.
 
     Args:
-        files: What is sealed.
-        ledger: Whose leader forgets keys.
-        keys: Of buckets.
-        jobs: Told of what is under way.
-        note: Told of what was done, as (kind, text).
-        kept: Where the buckets stand that were asked for, by their ids: their names are nobody's who finds the disk.
+        files: The objects to re-encrypt.
+        ledger: The cluster state. Its leader deletes unused keys.
+        keys: The bucket keys.
+        jobs: Records progress.
+        note: Records an event, as (kind, text).
+        kept: Stores the requested buckets by id, so that a stolen disk does not reveal their names.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Extra copies of chunks at one remote: the trio shell around `RemotePlan`, on a keeper.
+"""Keeps extra copies of chunks at one remote (an outside storage service), by driving `RemotePlan` with trio.
 
-The copies count for nothing: no write waits for one, and no copy on a node is spared for one. Chunks are encrypted
-already, and whatever the remote returns is verified by its hash.
+This runs on a keeper, a node that holds the remote's credential. No write waits for these copies, and none replaces a
+copy on a node. Chunks are already encrypted, and everything that the remote returns is verified by its hash.
 """
 
 from __future__ import annotations

@@ -97,7 +97,10 @@ class Backoff:
 
 
 class RemotePlan:
-    """Call `next`, do the step, and report its outcome. Reads may be reported at any time."""
+    """Schedules the listing, copying and deletion of chunks at one outside storage service.
+
+    Call `next`, do the step, and report its outcome. Reads may be reported at any time.
+    """
 
     def __init__(self, cap_bytes: int, sweep_after_s: float, rng: random.Random) -> None:
         self.cap_bytes = cap_bytes

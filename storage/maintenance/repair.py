@@ -1,10 +1,9 @@
-"""Keeping files: missing copies are made, chunks go where they belong, and what nothing refers to is thrown away.
+"""Repair and garbage collection: restores missing copies, moves misplaced chunks and deletes unreferenced ones.
 
-Every node looks after what it holds itself, so there is no list of debts that could be lost, and no leader: of those
-who hold a chunk the first in the table gives it to whom it is missing. Whole partitions are moved by those who are to
-have them (`storage.maintenance.rebalance`). What a node has and is not to hold, since its partition has moved on or it
-stood in for somebody, goes only when all who are to hold it know the same of its place, and have just read
-theirs.
+Each node checks its own chunks, so there is no leader and no repair queue that could be lost. Among the replicas that
+have a chunk, the first in the layout sends it to those that lack it. Whole partitions are fetched by their new owners
+(`storage.maintenance.rebalance`). A surplus copy, left by a partition move or a handoff, is deleted only after all
+assigned replicas agree on the placement and have just verified their copies.
 """
 
 from __future__ import annotations
@@ -65,21 +64,21 @@ GIVE_S = 60.0
 
 
 class Upkeep:
-    """One task for the life of the daemon.
+    """The background task that repairs missing copies and deletes unreferenced chunks.
 
     Args:
         me: This node.
-        store: Its chunks.
-        copies: The way to those of others.
-        files: What refers to chunks.
-        uploads: What will refer to some.
-        ledger: Asked whether this node's copy of the index is up to date before anything is thrown away.
-        places: Who holds what now.
-        wait: Returns when something changed in the mesh, or at the given time.
-        throttle: Is paid for each copy that is given.
-        jobs: Told of what is under way.
-        note: Told of what was done, as (kind, text).
-        present: The members that answer, each with its start. One that is new here has missed what came meanwhile.
+        store: The local chunk store.
+        copies: Access to the chunks on other nodes.
+        files: The objects that reference chunks.
+        uploads: The uploads in progress, whose chunks are not referenced yet.
+        ledger: Provides the read barrier that precedes garbage collection.
+        places: Returns the current chunk placement.
+        wait: Returns when the mesh changes, or at the given time.
+        throttle: The bandwidth limit, charged for each copy that is sent.
+        jobs: Records progress.
+        note: Records an event, as (kind, text).
+        present: Returns the live members with their boot ids. A member that newly appears may have missed writes.
     """
 
     def __init__(

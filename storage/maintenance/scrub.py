@@ -1,7 +1,6 @@
-"""Reading every chunk now and then: what has rotten is replaced by another node's copy before all copies have.
+"""Scrubbing: detects bit rot in local chunks while other nodes still have good copies.
 
-Disks lose bits that nobody reads for years. So each chunk is read once in two weeks, a little at a time, and one that
-is not what it was is fetched anew at once.
+Each chunk is read and verified once every two weeks, in small batches. A corrupt chunk is fetched again immediately.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ FETCH_S = 60.0
 
 
 class Scrub:
-    """One task for the life of the daemon.
+    """The background task that verifies local chunks and replaces corrupt ones.
 
     Args:
-        store: This node's chunks.
-        copies: Where another copy comes from.
-        jobs: Told of a round that has something to do.
-        note: Told of what was found, as (kind, text).
+        store: The local chunk store.
+        copies: Fetches a good copy from another node.
+        jobs: Records the progress of rounds that have work to do.
+        note: Records an event, as (kind, text).
     """
 
     def __init__(self, store: Shelf, copies: Copies, jobs: Jobs, note: Callable[[str, str], None]) -> None:

@@ -1,7 +1,7 @@
-"""A set of chunks' names that takes two bytes for each, and may take a few others for members.
+"""A Bloom filter of referenced chunk names for garbage collection, at two bytes per name.
 
-It tells what no object needs: what is not in it is certainly not needed. Another set, made for the next look, takes
-others for members, so that nothing is kept for ever.
+A chunk that is not in the filter is certainly unreferenced. Each sweep seeds its filter differently, so a false
+positive does not keep a chunk forever.
 
 Source: B. Bloom, "Space/time trade-offs in hash coding with allowable errors", CACM 13 (1970).
 """
@@ -39,11 +39,11 @@ _BITS_LOG2_MIN, _BITS_LOG2_MAX = 16, 32
 
 
 class NeededNames:
-    """Add all, then ask.
+    """A Bloom filter of the chunks that objects reference. Add all names before testing any.
 
     Args:
-        count: About how many there will be; more make it less sharp, and no less certain.
-        rng: Makes this set unlike the last one.
+        count: The expected number of names. Exceeding it only raises the false positive rate.
+        rng: Seeds the filter, so that its false positives differ from those of the previous one.
     """
 
     def __init__(self, count: int, rng: random.Random) -> None:

@@ -1,4 +1,4 @@
-"""The keys of buckets as files need them: which one seals now, and which one opens what was sealed before."""
+"""Access to bucket keys: the current key for encryption, and older generations for decryption."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ class BucketKey:
 
 
 class BucketKeys(Protocol):
-    """Where they are kept: in the ledger, sealed under the mesh's data key.
+    """The store of bucket keys. They are in the cluster state, encrypted with the mesh's data key.
 
-    With each new data key a bucket gets a new one as well, so that what is written from then on opens for no node that
-    was removed. Older ones stay as long as objects need them. All raise MissingError if this node has no key (yet).
+    Rotating the data key also rotates the bucket keys, so a removed node cannot decrypt later writes. An old key stays
+    while objects use it. All methods raise MissingError if this node does not have the key yet.
     """
 
     async def make(self, bucket_id: str, *, deadline: float) -> None:
@@ -56,7 +56,7 @@ class BucketKeys(Protocol):
 
 
 class Keyring:
-    """What `Files` asks of them, and how it is told that one is not there: what a key opens must never seem removed."""
+    """Looks up bucket keys for `Files`. A missing key raises UnavailableError, so its objects never appear deleted."""
 
     def __init__(self, ledger: Ledger, keys: BucketKeys) -> None:
         self._ledger = ledger

@@ -1,5 +1,7 @@
-"""Chunks in the clear. Each is opened once for all who read it at the same time, and a few stay open for a moment more:
-files that are asked for are asked for again, and to open a MiB takes longer than to send it."""
+"""A cache of decrypted chunks. Concurrent readers share one decryption, and a few chunks stay cached briefly.
+
+Files tend to be requested repeatedly, and decrypting a MiB takes longer than sending it.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ KEPT_S = 10.0
 
 
 class OpenChunk:
-    """It goes with the last who holds it."""
+    """A decrypted chunk, or one that is being decrypted. It is freed with its last reference."""
 
     __slots__ = ("__weakref__", "is_done", "is_kept", "plain")
 
@@ -37,10 +39,10 @@ class OpenChunk:
 
 
 class OpenChunks:
-    """By their names.
+    """A cache of decrypted chunks, by name.
 
     Args:
-        rng: Says which one gives way: of files that are read in turn, the oldest would always be the next one.
+        rng: Chooses the chunk to evict. Evicting the oldest would always miss when files are read in a cycle.
     """
 
     def __init__(self, rng: random.Random) -> None:

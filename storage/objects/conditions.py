@@ -1,4 +1,4 @@
-"""What a request asks of an object before it is read or written: its tags, and which part of it is wanted.
+"""Evaluates HTTP conditional headers and byte ranges for reads and writes of objects.
 
 Source: RFC 9110 §8.8.3 (entity tags), §13 (conditions), §14 (ranges).
 """
@@ -29,7 +29,7 @@ NO_TAG = '"'
 
 
 class NoSuchPart(RefusedError):
-    """A range that begins behind the end; the answer tells the size (§15.5.17)."""
+    """The requested range starts past the end of the object. The response gives the size (RFC 9110 §15.5.17)."""
 
     code = "range"
 

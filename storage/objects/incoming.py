@@ -1,4 +1,4 @@
-"""What somebody sends to be kept as an object, before it is one."""
+"""The metadata of an incoming upload, and helpers for reading its byte stream."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from storage.index.index_rules import is_over_quota, over_quota
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """What is to be put beside an object's bytes."""
+    """The metadata and preconditions that accompany an uploaded object."""
 
     content_type: str
     fields: Fields = ()

@@ -86,7 +86,10 @@ def multipart_etag(etags: Sequence[str]) -> str:
 
 
 class Multipart:
-    """Methods raise MissingError for a bucket or upload that does not exist, and otherwise as `Files.put_version`."""
+    """The operations on multipart uploads.
+
+    Methods raise MissingError for a bucket or upload that does not exist, and otherwise as `Files.put_version`.
+    """
 
     def __init__(self, files: Files) -> None:
         self._files = files

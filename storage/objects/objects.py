@@ -1,6 +1,6 @@
-"""Whole objects: a stream of bytes becomes chunks on their holders, and comes back, any part of it.
+"""Writes a byte stream as replicated chunks, and reads back any range of it.
 
-A few chunks are on their way at once: memory is theirs, whatever the object's size.
+Only a few chunks are in flight at a time, so memory use does not depend on the object's size.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ Emit = Callable[[Plain], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """An object whose bytes are safe, before the index knows it."""
+    """An object whose chunks are durable, but which is not in the index yet."""
 
     content: Content
     etag: str  # the MD5 of its bytes, as clients of S3 expect
@@ -63,7 +63,7 @@ class Written:
 
 @dataclass(slots=True)
 class _Coming:
-    """A chunk that was asked for, and the part of it that is wanted."""
+    """A pending chunk read, with the byte range that the reader needs."""
 
     ref: ChunkRef
     first: int
@@ -77,7 +77,7 @@ class _Coming:
 
 
 class Objects:
-    """Writes and reads objects by way of `Copies`."""
+    """Writes and reads the contents of objects as encrypted chunks, which `Copies` replicates."""
 
     def __init__(self, copies: Copies) -> None:
         self._copies = copies

@@ -1,7 +1,6 @@
-"""From a chunk's name to its plaintext by the shortest way: it is open already, it lies here, or another node gives it.
+"""Gets a chunk's plaintext from the cheapest source: the cache, the local disk, or another node.
 
-Many may read one film at the same time; who comes for a piece that another one has meanwhile gets that, and has caught
-up with him.
+Concurrent readers of one file share decrypted chunks, so a reader that is behind catches up with the one ahead.
 """
 
 from __future__ import annotations
@@ -25,7 +24,10 @@ CHUNK_S = 30.0
 
 
 class Opener:
-    """All of its ways raise UnavailableError if no node gave a chunk in time, DamagedError if it is not what it was."""
+    """Fetches and decrypts chunks.
+
+    Methods raise UnavailableError if no node returns a chunk in time, and DamagedError if it is corrupt.
+    """
 
     def __init__(self, copies: Copies, work: ChunkWork) -> None:
         self._copies = copies

@@ -1,4 +1,4 @@
-"""How files are spoken of in events and jobs: those lie on the disk in the clear, and the scope `read` sees them."""
+"""Keeps bucket names and object keys out of events and jobs, which are unencrypted and visible to `read` tokens."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Buckets and objects, as people use them through any node.
+"""The client-facing operations on buckets and objects, available through any node.
 
-Reads ask the leader first how new they have to be, so that what was just written elsewhere is found here; without a
-quorum they are answered from this node's copy, and the caller is told its age as with everything else.
+A read first gets a read index from the leader, so it sees writes made through other nodes. Without a quorum it is
+served from the local replica, and the caller receives that replica's age.
 """
 
 from __future__ import annotations
@@ -85,15 +85,15 @@ Put = tuple[StoredObject, str]
 
 
 class Files:
-    """The files of the mesh, from this node.
+    """This node's entry point for operations on buckets and objects.
 
     Args:
-        ledger: Has the mesh's level, and its keys.
-        indexes: Where it is agreed which objects there are.
-        keys: Of buckets.
-        objects: How bytes are written and read.
-        uploads: Told of what is on its way.
-        boottime: Seconds that go on counting while the machine sleeps.
+        ledger: The cluster state, with the mesh's feature level and keys.
+        indexes: The replicated object indexes.
+        keys: The bucket keys.
+        objects: Writes and reads the contents of objects.
+        uploads: Tracks the uploads in progress.
+        boottime: Returns monotonic seconds that include system suspend.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
-"""Links that let whoever has them read one object, until they expire: a proof that only the bucket's key makes.
+"""Share links: expiring URLs, signed with the bucket's key, that grant read access to one object.
 
-Nothing is stored for a link, so any node can check one, and removing the bucket ends them all.
+Links are not stored, so any node can verify one. Deleting the bucket invalidates all of its links.
 """
 
 from __future__ import annotations

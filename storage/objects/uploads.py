@@ -1,8 +1,7 @@
-"""Objects on their way: pieces that nothing refers to may be theirs, and are not thrown away meanwhile.
+"""Tracks uploads in progress, so that garbage collection spares the chunks that they have not committed yet.
 
-Whoever wants to throw something away asks every node since when it has had unfinished uploads. That costs one short
-call a node, where a reservation of each piece would cost one a piece. A node that does not answer may have one as old
-as any can be.
+The collector asks every node for the age of its oldest unfinished upload. That costs one RPC per node, whereas
+reservations would cost one per chunk. An unreachable node is assumed to have an upload of the maximum age.
 """
 
 from __future__ import annotations
@@ -42,14 +41,14 @@ class RunningUpload:
 
 
 class Uploads:
-    """Those of this node, and what the others say of theirs.
+    """Tracks this node's unfinished uploads, and finds the oldest one in the mesh.
 
     Args:
-        peers: How they are asked.
-        server: Where they ask.
-        members: Who could have any, this node included.
-        boottime: Seconds that go on counting while the machine sleeps.
-        is_first_start: The node has never run before, so no earlier start can have proposed anything.
+        peers: Sends requests to other nodes.
+        server: Receives their requests.
+        members: Returns the nodes that can have uploads, including this one.
+        boottime: Returns monotonic seconds that include system suspend.
+        is_first_start: The node has never run before, so no proposal from an earlier run can be pending.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Old versions of objects, as people use them through any node: kept on request, listed, restored, removed for good."""
+"""Object versioning: enabling it, and listing, restoring and permanently deleting versions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SEE = "see `freecloud storage versions`"
 
 
 class Versions:
-    """Of the objects in `files`. All raise MissingError for what is not there."""
+    """The operations on object versions. They raise MissingError for an unknown bucket, object or version."""
 
     def __init__(self, files: Files) -> None:
         self._files = files

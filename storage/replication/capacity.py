@@ -1,7 +1,7 @@
-"""What this node has for files, as the ledger is told of it: the weight by which it is given partitions.
+"""Advertises this node's storage capacity in the cluster state, where it weights the assignment of partitions.
 
-Free space wavers all day, and each word of it could move partitions. So a node says something new only when that is a
-good deal off what the ledger knows, and has been for a while; that its disk is full it says at once.
+Free space fluctuates, and every update could move partitions. So a node reports only a large and lasting change. It
+reports a full disk immediately.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ PROPOSE_S = 10.0
 
 
 class Offering:
-    """One task for the life of the daemon.
+    """The background task that keeps this node's advertised storage capacity up to date.
 
     Args:
         me: This node.
-        ledger: Is told.
-        store: Its chunks.
-        free_bytes: What there is room for beside them; none when the disk is full.
-        wait: Returns when something changed in the mesh, or at the given time.
+        ledger: The cluster state, which receives the updates.
+        store: The local chunk store.
+        free_bytes: Returns the space that is left for more chunks; none when the disk is full.
+        wait: Returns when the mesh changes, or at the given time.
     """
 
     def __init__(

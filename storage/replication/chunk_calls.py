@@ -1,7 +1,7 @@
-"""What nodes ask of each other about chunks.
+"""The RPC messages with which nodes store, fetch and list chunks.
 
-Whoever gives a chunk or asks who holds what says by which version of the layout it does so. Bytes are given
-to anybody who asks for them, whatever table he goes by: they are what their name says.
+Requests that store or locate chunks carry the sender's layout version. A fetch needs none, because a chunk's name is
+the hash of its content.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OUTDATED = "layout.outdated"
 @CHUNKS.message("chunk.keep", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class KeepChunk:
-    """Keep this."""
+    """A request to store a copy of a chunk."""
 
     name: bytes
     sealed: bytes
@@ -35,13 +35,13 @@ class KeepChunk:
 @CHUNKS.message("chunk.kept")
 @dataclass(frozen=True, slots=True)
 class ChunkKept:
-    """It survives a power cut there."""
+    """The reply that a chunk is stored durably."""
 
 
 @CHUNKS.message("chunk.taken")
 @dataclass(frozen=True, slots=True)
 class ChunkTaken:
-    """It can be read there, and will be durable within a minute."""
+    """The reply that a chunk is readable, and will be durable within a minute."""
 
 
 @CHUNKS.message("chunk.fetch")
@@ -59,7 +59,7 @@ class ChunkContent:
 @CHUNKS.message("chunk.ask", version=2, upgrades={1: lambda fields: [fields[0], 0]})
 @dataclass(frozen=True, slots=True)
 class AskChunks:
-    """Which of these do you hold, and does your table say of their places what mine does?"""
+    """Asks which of these chunks the receiver has, and whether its layout places them as the sender's does."""
 
     names: tuple[bytes, ...]
     version: int
@@ -75,7 +75,7 @@ class ChunksHeld:
 @CHUNKS.message("chunk.list")
 @dataclass(frozen=True, slots=True)
 class ListChunks:
-    """What do you hold of these partitions? Nothing comes to you any more by a layout before this version."""
+    """Lists the receiver's chunks in these partitions. It then rejects writes to them under an older layout."""
 
     partitions: tuple[int, ...]  # ascending
     after: bytes  # the last name of the answer before; b"" at first
@@ -91,7 +91,7 @@ class ChunkNames:
 @CHUNKS.message("chunk.ask-uploads")
 @dataclass(frozen=True, slots=True)
 class AskUploads:
-    """Which of your uploads is the oldest that may still become an object?"""
+    """Asks for the age of the receiver's oldest upload that may still commit."""
 
 
 @CHUNKS.message("chunk.oldest-upload")
@@ -103,7 +103,7 @@ class OldestUpload:
 @CHUNKS.message("chunk.ask-debts")
 @dataclass(frozen=True, slots=True)
 class AskDebts:
-    """Which copies do you still have to give, and when will you be done with these and with those that you fetch?"""
+    """Asks which missing copies the receiver still has to send, and when its repairs and moves will finish."""
 
 
 @CHUNKS.message("chunk.debt")

@@ -1,7 +1,7 @@
-"""What trusted nodes ask of guests: members that are not trusted, and hold chunks for the others.
+"""The RPC messages from trusted nodes to the untrusted nodes that store extra copies of chunks.
 
-A guest asks nothing itself. What it is given says nothing to it, and what it gives is compared with what it should be:
-a chunk with its name, a proof with a copy that somebody else holds.
+An untrusted node sends no requests and cannot decrypt the chunks. Its replies are verified: a chunk against its hash,
+and a proof of storage against another copy.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NONCE_BYTES = 32
 @CHUNKS.message("guest.keep")
 @dataclass(frozen=True, slots=True)
 class KeepForOthers:
-    """Keep this, and answer when it is durable."""
+    """Asks an untrusted node to store a chunk, and to reply once it is durable."""
 
     name: bytes
     sealed: bytes
@@ -29,7 +29,7 @@ class KeepForOthers:
 @CHUNKS.message("guest.names")
 @dataclass(frozen=True, slots=True)
 class Named:
-    """Some chunks."""
+    """A list of chunk names."""
 
     names: tuple[bytes, ...]
 
@@ -43,7 +43,7 @@ class SaidToBeHeld:
 @CHUNKS.message("guest.prove")
 @dataclass(frozen=True, slots=True)
 class ProveChunk:
-    """Do you hold this, and whole? Whoever has only a hash of it, or a part, cannot answer."""
+    """A proof-of-storage challenge: hash a byte range of a chunk with a nonce, which requires the chunk itself."""
 
     name: bytes
     nonce: bytes  # drawn for this question

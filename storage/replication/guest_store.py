@@ -1,4 +1,4 @@
-"""The guest's side of `guest_calls`: chunks on its disk, for trusted nodes alone. It can read none of them."""
+"""The chunk service of an untrusted node. It serves only trusted nodes, and cannot decrypt what it stores."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ DISK_THREADS = 4
 
 
 class GuestStore:
-    """What a guest answers about chunks.
+    """Handles chunk requests on an untrusted node.
 
     Args:
-        store: Its chunks.
-        server: Where the methods are registered.
-        check_copy: Raises an error while nothing is taken, for want of room.
+        store: The local chunk store.
+        server: The RPC server on which the handlers are registered.
+        check_copy: Raises an error while there is no space for new copies.
     """
 
     def __init__(self, store: Shelf, server: RpcServer, check_copy: Callable[[], None]) -> None:

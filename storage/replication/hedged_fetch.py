@@ -1,4 +1,7 @@
-"""A chunk from the first of some nodes that gives it whole. Source: Dean and Barroso, "The Tail at Scale" (2013)."""
+"""Hedged reads: requests a chunk from further nodes when one is slow, and returns the first intact copy.
+
+Source: Dean and Barroso, "The Tail at Scale" (2013).
+"""
 
 from __future__ import annotations
 

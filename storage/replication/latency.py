@@ -1,4 +1,4 @@
-"""How long other nodes take for a copy, as one that gives them has found: whom it asks first, and how long it waits."""
+"""Measures how long each node takes to store a copy, to choose the first targets of a write and its hedging delay."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ that would take no other kind, as an older program does, is not sent each of the
 
 
 class Pace:
-    """Times are trio's."""
+    """Estimates of each peer's chunk write latency, on trio's clock."""
 
     def __init__(self) -> None:
         self._took_s: dict[NodeId, float] = {}  # each of the others, for its last durable copy

@@ -1,4 +1,4 @@
-"""Reading a chunk from outside storage, after the nodes."""
+"""Falls back to outside storage for a chunk that the nodes do not return."""
 
 from __future__ import annotations
 

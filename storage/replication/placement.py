@@ -1,8 +1,8 @@
-"""Where a chunk's copies belong, by the table in the ledger: pure, and the same on every node that has the same one.
+"""Computes which nodes store a chunk, as a pure function of the layout in the cluster state.
 
-Nodes that are to hold a chunk may be away, or full. Another one *stands in* for such a one then: its copy counts, for
-whoever looks for a chunk finds it anywhere, and it goes to where it belongs later. So two nodes that die at once leave
-the others able to write, and who has written is as safe as ever.
+If an assigned node is down or full, a *handoff node* takes its copy. That copy counts towards the quorum, because
+readers search all nodes, and repair moves it later. So writes continue with the same durability even if two nodes fail
+at once.
 """
 
 from __future__ import annotations
@@ -99,12 +99,12 @@ def guests_in(state: LedgerState) -> tuple[Holder, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """Who holds what, as a node's copy of the ledger has it at one moment.
+    """A snapshot of chunk placement, from this node's copy of the cluster state.
 
     Args:
-        table: None in a mesh that has not agreed on one (yet): then the best lots hold a chunk.
-        others: Who may stand in for holders, and who joined a moment ago (`others_in`).
-        guests: Who may hold further copies, and is never counted on (`guests_in`).
+        table: The partition layout. None if none is committed yet; rendezvous hashing then places chunks.
+        others: The possible handoff nodes, including nodes that have just joined (`others_in`).
+        guests: Untrusted nodes, whose extra copies never count towards a quorum (`guests_in`).
         reserves: Nodes that are asked for a copy when `others` are too few (`reserves_in`).
         has_newcomers: Whether a node that refuses a copy now may take it in a moment.
         gone: Nodes that are not asked for a copy, although the table may name them (`lost_in`, `removed_in`).

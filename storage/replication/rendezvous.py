@@ -1,8 +1,8 @@
-"""In which order nodes are asked to hold a chunk that the layout has given to nobody: by lot, the same on every node.
+"""Rendezvous hashing: a deterministic order of nodes for chunk copies that the layout does not place.
 
-Each node has a lot for each chunk, by a hash of both; the best lots win, in zones apart as far as there are. That is
-enough to find somebody who stands in for a while. Who holds a chunk for good stands in the ledger's table,
-for lots are neither balanced nor steady: `python -m bench.ring` shows by how much.
+Nodes are ranked by a hash of the node and the chunk, preferring distinct zones. That suffices for temporary handoff
+nodes. Permanent placement uses the layout in the cluster state, because hashing is less balanced and less stable, as
+`python -m bench.ring` measures.
 
 Source: Thaler and Ravishankar, "Using name-based mappings to increase hit rates" (1998).
 """

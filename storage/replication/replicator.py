@@ -1,9 +1,9 @@
-"""Chunks on their way to the nodes that hold them, and back.
+"""Replicates chunks to their assigned nodes, and fetches them back.
 
-A chunk is kept where the layout in the ledger says (`storage.replication.placement`); it is acknowledged when a quorum
-of its holders has it on their disks, and one of its heirs while its partition moves; the last copy is still on its way
-then (`last_copies`). If that one does not arrive it is a debt, which `upkeep` pays. What comes back is checked by its
-name, whoever gave it.
+`storage.replication.placement` selects the nodes. A write is acknowledged once it is durable on a quorum of them and,
+while the partition moves, on one incoming replica. The last copy completes in the background
+(`storage.chunks.last_copies`); if it fails, `storage.maintenance.repair` restores it. Every fetched chunk is verified
+against its hash.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ DISK_THREADS = 12
 
 @dataclass(frozen=True, slots=True)
 class _Carried:
-    """One chunk on its way to all its seats."""
+    """One chunk write in progress to all of its replicas."""
 
     chunk: KeepChunk
     stand_ins: Iterator[NodeId]
@@ -88,18 +88,17 @@ class _Carried:
 
 
 class Copies:
-    """This node's part in holding chunks, and its way to those of others.
+    """Writes and fetches chunks across nodes, and serves the chunk requests of other nodes.
 
     Args:
         me: This node.
-        store: Its own chunks.
-        peers: How others are asked.
-        server: Where the methods are registered.
-        places: Who holds what now, as far as this node knows.
-        refresh: Brings what `places` says up to all that was agreed on before, by a deadline. It may raise an error of
-            the tree.
-        is_here: Whether a node answers, as far as is known; who does not is asked last.
-        check_copy: Raises an error while nothing is kept for others, for want of room.
+        store: The local chunk store.
+        peers: Sends requests to other nodes.
+        server: The RPC server on which the handlers are registered.
+        places: Returns this node's view of the chunk placement.
+        refresh: A read barrier, with a deadline, that brings `places` up to date. It may raise `FreecloudError`.
+        is_here: Returns whether a node appears to be alive. Other nodes are tried last.
+        check_copy: Raises an error while there is no space for copies from other nodes.
     """
 
     def __init__(

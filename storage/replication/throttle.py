@@ -1,4 +1,4 @@
-"""What repair and moves may take of a node's network together: those who use the mesh meanwhile need some, too."""
+"""Limits the combined bandwidth of repair and rebalancing on a node, to leave some for clients."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ SAVED_S = 1.0
 
 
 class Throttle:
-    """A token bucket that is paid into debt: how large a chunk is, is known when it has come.
+    """A token bucket that may go negative, because a chunk's size is known only after the transfer.
 
     Args:
-        bytes_a_second: For all who share it.
+        bytes_a_second: The rate that all callers share.
     """
 
     def __init__(self, bytes_a_second: float = inf) -> None:

@@ -1,4 +1,4 @@
-"""How the copies of one chunk come along, on their way to its holders."""
+"""Tracks whether the write of one chunk has reached its quorum."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from storage.replication.placement import Places
 
 @dataclass(slots=True)
 class Tally:
-    """Kept by who carries them."""
+    """Counts the stored and pending copies of one chunk write, and signals when its outcome is decided."""
 
     name: bytes
     places: Places

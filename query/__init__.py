@@ -1,10 +1,10 @@
-"""The SQL database: PostgreSQL's language and answers, over tables that every trusted node has.
+"""A PostgreSQL-compatible SQL database whose tables are replicated to every trusted node.
 
-A statement is parsed, bound to the catalog by PostgreSQL's rules, and written anew for SQLite, which finds the rows.
-What it changes becomes an entry of the ledger (`store/`), certified on each node when it is applied.
+A statement is parsed, bound to the catalog by PostgreSQL's rules, and translated for SQLite, which executes it. A
+transaction's changes become a Raft log entry, which each node checks for conflicts when it applies it (`store/`).
 
-This package never knows who is a member, and decides about no node. It runs in a process of its own beside the
-daemon, all but `store/`, which the daemon applies.
+The package knows nothing about cluster membership. It runs in the *SQL process*, a child of the daemon. `store/`
+runs in the daemon itself.
 
 Folders:
     catalog/     Schemas, tables, roles and privileges

@@ -1,4 +1,4 @@
-"""What sessions need of the node that they run on: the tables to read, and somebody who proposes what they write."""
+"""The interface from SQL sessions to their node: reading the local tables, and proposing writes to Raft."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NEWEST_S = 10.0
 
 
 class Access(Protocol):
-    """The daemon, seen from the process that has the sessions; or a store without a mesh around it."""
+    """The node services that SQL sessions use. The daemon provides them, or a standalone store without a mesh."""
 
     @property
     def spill(self) -> Spill:

@@ -1,7 +1,7 @@
-"""What an edge (the PostgreSQL wire, the API) asks of a session, and what it is told.
+"""The session interface that the front ends use: the PostgreSQL wire protocol and the HTTP API.
 
-Values are in stored form on both sides (`query.types`); an edge turns them into text or bytes with `query.values`.
-Everything may raise `SqlError`, and any other `FreecloudError` where the mesh is in the way.
+Values cross it in stored form (`query.types`), and the front end converts them with `query.values`. Every call may
+raise `SqlError`, or another `FreecloudError` for a cluster failure.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from query.types import Value
 
 
 class Standing(Enum):
-    """Where a session is; the letters are those of ReadyForQuery."""
+    """A session's transaction status. The values are the letters of ReadyForQuery."""
 
     IDLE = "I"
     OPEN = "T"  # in a transaction block
@@ -27,7 +27,7 @@ class Standing(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Something to be told, that is no error."""
+    """A warning or informational message for the client."""
 
     severity: str  # NOTICE, WARNING …
     sqlstate: str
@@ -42,7 +42,7 @@ Tell = Callable[[str | None], None]
 
 
 class Session(Protocol):
-    """One client's. Used by one task at a time, but for `cancel`."""
+    """One client's SQL session. One task uses it at a time, but any task may call `cancel`."""
 
     @property
     def standing(self) -> Standing: ...

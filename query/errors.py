@@ -1,4 +1,4 @@
-"""What can be wrong with a statement, in PostgreSQL's terms: an SQLSTATE, and where in the text it is.
+"""SQL errors in PostgreSQL's form, with an SQLSTATE and a position in the statement.
 
 Source: PostgreSQL 15, appendix A (error codes) and section 55.8 (fields of errors and notices).
 """
@@ -16,14 +16,14 @@ logger = logging.getLogger(__name__)
 
 
 class SqlError(FreecloudError):
-    """An error that PostgreSQL has a code for; its clients act on that code.
+    """An error with a PostgreSQL SQLSTATE, which clients act on.
 
     Args:
-        sqlstate: The five characters.
-        what: PostgreSQL's own words where they are known: programs compare them.
-        detail, hint: The fields of these names.
-        position: Of the mistake in the statement's text, in characters from 1; 0: unknown.
-        fields: More of the protocol's fields by their letter, such as `n`, the constraint.
+        sqlstate: The five-character code.
+        what: The message. Use PostgreSQL's wording where it is known, because applications match on it.
+        detail, hint: The DETAIL and HINT fields.
+        position: The 1-based character offset of the error in the statement, or 0 if unknown.
+        fields: Further ErrorResponse fields by their letter, such as `n` for the constraint.
     """
 
     code = "sql"
@@ -55,7 +55,7 @@ class SqlError(FreecloudError):
 
 
 class SqlUnavailable(SqlError):
-    """What a client has heard, if the mesh is to blame and not the statement."""
+    """An SQL error caused by unavailability in the cluster, and not by the statement."""
 
     kind = Kind.UNAVAILABLE
 

@@ -1,7 +1,7 @@
-"""SQL's limits by their codes (docs/limits.md), and how an error names one.
+"""The codes of the SQL limits (docs/limits.md), and the error hints that carry them.
 
-Clients act on the SQLSTATE, and some compare PostgreSQL's words. So the code stands in the hint, which also comes
-unchanged from the worker; errors are counted by it where they are told.
+Clients depend on the SQLSTATE and sometimes on PostgreSQL's message, so the limit's code goes in the hint. The hint
+also arrives unchanged from the worker process. Errors are counted by that code when they are sent to the client.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class Limit(Enum):
-    """A code, and what to do about it."""
+    """An SQL limit: its code, and advice for a user who reaches it."""
 
     CONNECTIONS = "limit.sql-connections", "Use a connection pool, or raise sql_connections"
     CONNECTIONS_A_ROLE = "limit.sql-connections-a-role", "Use a connection pool, or raise sql_connections_per_role"

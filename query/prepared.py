@@ -14,7 +14,7 @@ Row = tuple[Value, ...]
 
 @dataclass(frozen=True, slots=True)
 class ResultColumn:
-    """As a client is told of it."""
+    """A result column, as RowDescription reports it to the client."""
 
     name: str
     type: int
@@ -24,7 +24,7 @@ class ResultColumn:
 
 
 class Prepared(Protocol):
-    """A statement that was understood; it may be executed many times, also after the catalog has changed."""
+    """A parsed and analyzed statement. It may be executed many times, even after the catalog has changed."""
 
     @property
     def text(self) -> str: ...

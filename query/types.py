@@ -1,14 +1,14 @@
-"""PostgreSQL's types by their numbers, and how a value of each lies in SQLite: its *stored form*.
+"""PostgreSQL's type OIDs, and the representation of each type in SQLite: its *stored form*.
 
 | type | stored form |
 |---|---|
 | bool | INTEGER 0 or 1 |
 | int2, int4, int8, oid, xid and the reg… types | INTEGER |
 | tid | INTEGER: the row's number in its table |
-| float4, float8 | REAL; NaN is the TEXT `NaN`, which sorts behind all numbers, as it does in PostgreSQL |
+| float4, float8 | REAL; NaN is the TEXT `NaN`, which sorts after all numbers, as it does in PostgreSQL |
 | numeric | TEXT as PostgreSQL prints it, with all its digits: `12.50`, `NaN`, `-Infinity` |
 | text, varchar, name, "char", json, jsonpath, xml, aclitem, pg_node_tree, unknown | TEXT |
-| char(n) | TEXT without the blanks at its end; with them if it has no n (`bind/blanks.py`) |
+| char(n) | TEXT without trailing spaces; with them if it has no n (`bind/blanks.py`) |
 | jsonb | TEXT as PostgreSQL prints it |
 | bytea | BLOB |
 | uuid | BLOB of 16 bytes |
@@ -16,14 +16,14 @@
 | timestamp, timestamptz | INTEGER microseconds since 2000-01-01 (UTC); infinity is the highest int8, and the lowest |
 | time | INTEGER microseconds since midnight |
 | timetz | BLOB, big-endian: microseconds since midnight UTC + 2^62 (uint64), seconds west + 2^30 (uint32) |
-| interval | BLOB, big-endian: microseconds in all + 2^127 (uint128); months, days (int32), microseconds (int64) |
+| interval | BLOB, big-endian: total microseconds + 2^127 (uint128); months, days (int32), microseconds (int64) |
 | enums | BLOB: the key of the label (`query.values.enum_labels`) |
 | record | BLOB: msgpack of [[[name, type] of each field], [their values]] |
 | arrays, int2vector, oidvector | BLOB: msgpack of [[lower bound, length] of each dimension, [elements]] |
 
-NULL is NULL. Stored forms compare as PostgreSQL compares the values, but for numeric, jsonb, arrays and records,
-which have a key that does (`query.values.keys`). Of an interval the first 16 bytes alone count; a month is 30 days
-there.
+NULL is NULL. Stored forms compare as PostgreSQL compares the values, except for numeric, jsonb, arrays and records,
+which need a sort key (`query.values.keys`). Intervals compare by their first 16 bytes only, in which a month counts as
+30 days.
 
 Source: `pg_type` of PostgreSQL 15; its binary formats where there is a choice (dates count from 2000).
 """

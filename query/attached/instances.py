@@ -22,7 +22,7 @@ _DATABASES = "SELECT entry, definition FROM names JOIN objects USING (oid) WHERE
 
 
 class Reader(Protocol):
-    """A connection to the store."""
+    """A connection that reads the node's replicated SQL tables."""
 
     def execute(self, statement: str, /) -> Iterable[Sequence[Value]]: ...
 

@@ -1,5 +1,6 @@
-"""What lies between the daemon and the process that has the SQL sessions: messages over a socket, and a lifeline.
+"""Communication between the daemon and the SQL process: messages over a socket, and a pipe that signals exit.
 
-`line.Line` is either end; `node_access.NodeAccess` is the node as the sessions have it. The daemon's side of the calls
-is `daemon/sql/session_calls.py`. Nothing here knows a statement.
+`query.channel.line.Line` is one end of the socket. Sessions call the daemon through
+`query.channel.node_access.NodeAccess`, and `daemon/sql/session_calls.py` serves those calls. The package does not
+interpret SQL.
 """

@@ -46,7 +46,7 @@ def too_many_calls() -> ExhaustedError:
 
 
 class HolderChannel:
-    """One end. The other end answers every call by its deadline, or hangs up.
+    """One end of the channel for shard requests. The other end answers every call by its deadline, or disconnects.
 
     Args:
         end: A connected socket, which the channel closes.

@@ -57,7 +57,7 @@ class ChannelHolders:
 
 
 class HolderRoutes(ChannelHolders):
-    """The holders as the SQL process sees them.
+    """Routes the SQL process's shard requests to local storage, to attached servers, or through the daemon.
 
     Args:
         end: The socket to the daemon.

@@ -1,7 +1,7 @@
-"""A page of memory that the daemon and the sessions' process share: until when a read here need not ask the others.
+"""The read lease, in a memory page that the daemon shares with the SQL process.
 
-What the daemon takes back is gone at once, for both. A message about it would lie unread while the process computes,
-and that would go on answering from a copy that is not the newest any more. See docs/design/consensus.md.
+Until the lease expires, local reads need no read barrier. Shared memory makes a revocation immediate. A message could
+stay unread while the SQL process is busy, and the process would then serve stale reads. See docs/design/consensus.md.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ def new_page() -> int:
 
 
 class Lease:
-    """One end of it; there is none until the daemon says so.
+    """One process's view of the shared read lease. The lease is invalid until the daemon grants it.
 
     Args:
-        descriptor: Of the page; it may be closed then.
+        descriptor: The file descriptor of the shared page. The caller may close it afterwards.
     """
 
     def __init__(self, descriptor: int) -> None:

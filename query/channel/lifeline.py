@@ -1,7 +1,7 @@
-"""A pipe whose reader dies when its writer does, whatever the reader is doing.
+"""A pipe that kills the reading process when the writing process exits.
 
-The kernel sends the signal, for a process that is busy with one long expression gets round to nothing by itself. (The
-usual `PR_SET_PDEATHSIG` goes by the thread that started the process, and a loop's threads come and go.)
+The kernel sends the signal, because a process that is evaluating a long expression cannot poll. `PR_SET_PDEATHSIG` is
+unsuitable: it fires when the spawning thread exits, and the event loop's helper threads are short-lived.
 
 Source: fcntl(2), "Managing signals".
 """

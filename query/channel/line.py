@@ -1,7 +1,6 @@
-"""One end of a channel between two processes of a node, such as the daemon and the one that has the sessions.
+"""One end of a message channel between two local processes, such as the daemon and the SQL process.
 
-What is said leaves at once, by the hand of who says it: a task that sends would have to be woken first, which takes as
-long as all the rest of a call.
+The sender writes to the socket directly, because waking a separate sending task would double the cost of a call.
 """
 
 from __future__ import annotations
@@ -20,9 +19,9 @@ RECEIVED_BYTES_MAX = 64 * 1024
 
 
 class AnyLine(Generic[Heard]):
-    """Says and hears messages of one codec.
+    """Sends and receives the messages of one codec over a socket.
 
-    Whoever says something has a bound of his own on how much that may be: calls wait for their answers.
+    The send queue has no limit of its own. Callers bound it by waiting for their replies.
     """
 
     codec: ClassVar[Codec]
@@ -114,6 +113,6 @@ class AnyLine(Generic[Heard]):
 
 
 class Line(AnyLine[Message]):
-    """Between the daemon and the process that has the sessions, or between that one and its worker."""
+    """The channel between the daemon and the SQL process, or between the SQL process and its worker."""
 
     codec = CHANNEL

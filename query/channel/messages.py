@@ -1,10 +1,10 @@
-"""What the process that has the sessions and the daemon say to each other, over a pair of sockets.
+"""The messages between the SQL process and the daemon, over a socket pair.
 
-The daemon speaks first: `Begin`. From then on the process calls, as often as it likes and without waiting for earlier
-answers; each call has a number, and the seconds that its caller still has, for their clocks have nothing in common.
-In between the daemon asks whether the process is awake (`Ping`). SIGTERM tells it to come to an end.
+The daemon first sends `Begin`. The process then makes pipelined calls. Each has a number and a relative timeout in
+seconds, because the two processes share no clock. The daemon checks liveness with `Ping`, and requests shutdown with
+SIGTERM.
 
-Each message is its length in 4 bytes and what `CHANNEL` writes.
+A message is a 4-byte length followed by its `CHANNEL` encoding.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _LENGTH = struct.Struct(">I")
 @CHANNEL.message("begin")
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """All that the process is told of its node; the key opens the tables and nothing else."""
+    """The startup configuration of the SQL process. `key` decrypts only the SQL tables."""
 
     path: str  # of the file with the tables
     key: bytes
@@ -50,7 +50,7 @@ class Begin:
 @CHANNEL.message("propose")
 @dataclass(frozen=True, slots=True)
 class Propose:
-    """See `Access.propose`."""
+    """Asks the daemon to commit an entry through Raft (`Access.propose`)."""
 
     number: int
     seconds: float
@@ -62,7 +62,7 @@ class Propose:
 @CHANNEL.message("read-barrier")
 @dataclass(frozen=True, slots=True)
 class ReadBarrier:
-    """See `Access.read_barrier`."""
+    """Asks the daemon to wait until the local tables have all acknowledged writes (`Access.read_barrier`)."""
 
     number: int
     seconds: float
@@ -71,7 +71,7 @@ class ReadBarrier:
 @CHANNEL.message("age")
 @dataclass(frozen=True, slots=True)
 class Age:
-    """See `Access.age`; the seconds are the answer's `detail`."""
+    """Asks how stale the local tables may be (`Access.age`). The reply's `detail` has the seconds."""
 
     number: int
     seconds: float
@@ -80,7 +80,7 @@ class Age:
 @CHANNEL.message("done")
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The call of this number was carried out."""
+    """The reply that the call with this number succeeded."""
 
     number: int
     detail: str = ""
@@ -89,7 +89,7 @@ class Answer:
 @CHANNEL.message("failed")
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """It was not; the fields are those of an error of `mesh.errors`."""
+    """The reply that a call failed, with the fields of an error of `mesh.errors`."""
 
     number: int
     code: str
@@ -111,13 +111,13 @@ def failure_of(number: int, error: FreecloudError) -> Failure:
 @CHANNEL.message("ping")
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """To be answered with `Awake` at once."""
+    """The daemon's liveness check. The SQL process replies with `Awake` immediately."""
 
 
 @CHANNEL.message("awake")
 @dataclass(frozen=True, slots=True)
 class Awake:
-    """How the process is."""
+    """The reply to `Ping`, with the SQL process's counts of connections, failed logins and limits reached."""
 
     connections: int
     wrong_passwords: int  # since it last said so
@@ -136,7 +136,7 @@ class InstanceUrl:
 @CHANNEL.message("set-tracing")
 @dataclass(frozen=True, slots=True)
 class SetTracing:
-    """Tells the process whether a destination takes traces."""
+    """Turns tracing in the SQL process on or off."""
 
     is_on: bool
 
@@ -152,7 +152,7 @@ class SpanBatch:
 @CHANNEL.message("keeper-at")
 @dataclass(frozen=True, slots=True)
 class KeeperAt:
-    """From now on locks are asked for through this tunnel, and those of the one before have lapsed."""
+    """Names the new tunnel to the lock manager. Locks granted through the previous tunnel are lost."""
 
     tunnel: int  # 0: the process keeps them itself
     is_leader: bool = False  # with 0: it keeps them for the whole mesh, and not for want of a tunnel
@@ -161,19 +161,19 @@ class KeeperAt:
 @CHANNEL.message("tenures-known")
 @dataclass(frozen=True, slots=True)
 class TenuresKnown:
-    """The mesh is at `TENURES_LEVEL`: from now on keepers tell their tenures, and commits name them."""
+    """Announces feature level `TENURES_LEVEL`: lock managers now send their lock epoch, and commits carry it."""
 
 
 @CHANNEL.message("advisory-locks-known")
 @dataclass(frozen=True, slots=True)
 class AdvisoryLocksKnown:
-    """The mesh is at `ADVISORY_LEVEL`."""
+    """Announces that all nodes support advisory locks (feature level `ADVISORY_LEVEL`)."""
 
 
 @CHANNEL.message("passed")
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """A message of `query.locking`, for another node's process or from one."""
+    """A message of `query.locking` that the daemon relays to or from another node's SQL process."""
 
     tunnel: int
     payload: bytes
@@ -182,7 +182,7 @@ class Passed:
 @CHANNEL.message("closed")
 @dataclass(frozen=True, slots=True)
 class Closed:
-    """Another node's tunnel has ended; said by the process: a tunnel is to be ended."""
+    """From the daemon, reports that a lock tunnel has closed. From the SQL process, requests closing it."""
 
     tunnel: int
 
@@ -224,7 +224,7 @@ def encode(message: object, codec: Codec = CHANNEL) -> bytes:
 
 
 class Decoder(Generic[Heard]):
-    """Bytes in, messages out; holds no more than one that is not whole yet."""
+    """Decodes a byte stream into messages. It buffers at most one incomplete message."""
 
     def __init__(self, codec: Codec) -> None:
         self._codec = codec

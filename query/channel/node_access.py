@@ -1,6 +1,6 @@
-"""The node, as the sessions' process has it (`query.access.Access`): its tables are read here, all else is asked for.
+"""The SQL process's `query.access.Access`: it reads the tables directly, and calls the daemon for everything else.
 
-What is written is proposed by the daemon; see docs/design/sql.md.
+The daemon proposes all writes; see docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ TOGETHER_BYTES_MAX = 16 * 1024
 
 @dataclass(slots=True)
 class _Waiting:
-    """Who waits for an answer. An event for each would cost twice as much, and so would a deadline of its own."""
+    """A task that waits for the daemon's reply. An event or a timeout per call would each double the cost."""
 
     task: trio.lowlevel.Task
     deadline: float
@@ -92,7 +92,7 @@ class _Waiting:
 
 
 class _Called:
-    """Somebody who has no task to be woken."""
+    """A pending call whose reply goes to a callback instead of a waiting task."""
 
     __slots__ = ("_tell", "deadline", "entry", "is_blind")
 
@@ -118,12 +118,12 @@ _Asking = _Waiting | _Called
 
 
 class NodeAccess:
-    """Made for a life of the process.
+    """The SQL process's access to its node: local reads, read barriers and proposals. There is one per process.
 
     Args:
-        line: To the daemon.
+        line: The channel to the daemon.
         connect: See `Access.connect`.
-        lease: Of the daemon.
+        lease: The read lease that the daemon grants.
         spill: See `Access.spill`.
     """
 

@@ -1,4 +1,4 @@
-"""A cursor of DECLARE: where it stands among the rows of its query, and how FETCH and MOVE have it go.
+"""SQL cursors: the position in a query's rows, and how FETCH and MOVE change it.
 
 Source: PostgreSQL 15, `DoPortalRunFetch` in `src/backend/tcop/pquery.c`.
 """
@@ -24,15 +24,15 @@ ALL = sys.maxsize
 
 
 class Cursor:
-    """See also `prepared.Execution`, as which an edge has it.
+    """A cursor created by DECLARE. The wire protocol can also use it as a portal (`query.prepared.Execution`).
 
     Args:
-        rows: Of its query.
-        spill: For those that it keeps.
-        scroll: May it go back? None: as long as that costs little.
-        hold: It outlives its transaction.
-        binary: Its rows are to be sent in binary.
-        places: So many columns at the end are no part of the result, but say where its rows lie (`row_places`).
+        rows: The running query.
+        spill: Temporary disk space for the rows that the cursor retains.
+        scroll: Whether it may move backwards. None allows that only while it is cheap.
+        hold: Whether it outlives its transaction.
+        binary: Whether its rows are sent in binary format.
+        places: The number of hidden trailing columns that locate each row in its table (`row_places`).
     """
 
     copy: CopyIn | CopyOut | None = None

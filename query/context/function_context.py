@@ -1,4 +1,4 @@
-"""What functions can ask of the session that calls them, beyond what `settings.Moment` says."""
+"""The interfaces through which SQL functions use their session, beyond `query.context.settings.Moment`."""
 
 from __future__ import annotations
 
@@ -59,9 +59,9 @@ class LockRow(Protocol):
 
 
 class Surroundings(Protocol):
-    """A session, seen from a function. Nothing here waits, but for `pause` and calls to the lock manager.
+    """The session operations available to SQL functions. Only `pause` and calls to the lock manager block.
 
-    Whatever asks for more than the catalog and parameters has to be known to `worker.leaving`.
+    A function that uses more than the catalog and the parameters must be listed in `query.worker.leaving`.
     """
 
     @property
@@ -148,7 +148,7 @@ class Surroundings(Protocol):
 
 
 class ObjectNames(Protocol):
-    """What a session calls the objects of its database."""
+    """Converts between OIDs and object names for one session, and looks up its enum types."""
 
     def name_of(self, type_: int, number: int) -> str:
         """What a value of a reg… type looks like."""

@@ -1,7 +1,7 @@
-"""PostgreSQL's parameters: which there are, and what each of them can be set to.
+"""PostgreSQL's configuration parameters, and the validation of their values.
 
-`parameters.tsv` is read out of a real server (`tests/tools/postgres_parameters.py`). Most are about its disks and its
-planner, and change nothing here: programs set them all the same, and are told when they set them wrongly.
+`parameters.tsv` is generated from a real server (`tests/tools/postgres_parameters.py`). Most parameters concern its
+storage or planner and have no effect here. Applications set them anyway, so they are accepted and validated.
 
 Source: PostgreSQL 15, `guc.c` (parse_and_validate_value, convert_to_base_unit, convert_int_from_base_unit).
 """

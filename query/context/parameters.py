@@ -1,7 +1,7 @@
-"""What a session has set: SET, SET LOCAL, RESET and SHOW, as functions of what was set before.
+"""A session's configuration parameters: SET, SET LOCAL, RESET and SHOW.
 
-`Parameters` never changes: a session keeps the one that it began a transaction, or a savepoint, with, and goes back to
-it when that is rolled back.
+`Parameters` is immutable. A session saves the current instance at the start of a transaction or savepoint, and restores
+it on rollback.
 """
 
 from __future__ import annotations
@@ -58,13 +58,13 @@ Texts = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Parameters:
-    """The parameters of a session; what isn't in any of them has its default.
+    """The configuration parameters of a session, in layers. A parameter that is in no layer has its default.
 
     Args:
-        at_start: What RESET goes back to.
-        session: What SET has set since.
-        local: What holds until the transaction ends.
-        settings: What values and functions go by.
+        at_start: The values that RESET restores.
+        session: The values from SET.
+        local: The values that last until the transaction ends.
+        settings: The derived settings that value conversions and functions use.
     """
 
     at_start: Texts

@@ -1,4 +1,4 @@
-"""What a session has set, as far as values and functions go by it."""
+"""The session settings that affect value conversions and SQL functions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ DEFAULT_SETTINGS = Settings()
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """What functions are told of the statement that calls them."""
+    """The context that SQL functions get from the calling statement: settings, timestamps, user and database."""
 
     settings: Settings = DEFAULT_SETTINGS
     transaction_us: int = 0  # when it began, as a stored timestamptz: now()

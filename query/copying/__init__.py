@@ -1,4 +1,4 @@
-"""COPY: rows as lines of text, as CSV or in binary, in and out, as PostgreSQL reads and writes them.
+"""COPY FROM and COPY TO in PostgreSQL's text, CSV and binary formats.
 
-`options` says how, `rows_in` and `binary` read, `rows_out` writes; none of them knows a session. `transfer` does.
+`query.copying.transfer` connects the formats to a session. The other modules only parse and format.
 """

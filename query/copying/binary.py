@@ -28,7 +28,7 @@ CRITICAL = 0xFFFF << 16
 
 
 class BinaryReader:
-    """Cuts what is sent into rows of fields in binary; cut anywhere."""
+    """Parses binary COPY data into rows of fields. The input may be split at any byte."""
 
     def __init__(self, table: str, columns: int) -> None:
         self._table = table

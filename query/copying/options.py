@@ -1,4 +1,4 @@
-"""How COPY writes and reads, as its options say.
+"""Parses and validates the options of COPY.
 
 Source: PostgreSQL 15, `ProcessCopyOptions` in `src/backend/commands/copy.c`.
 """
@@ -25,7 +25,7 @@ Given = str | tuple[str, ...] | None
 
 @dataclass(frozen=True, slots=True)
 class CopyOptions:
-    """What PostgreSQL's options of the same names come to."""
+    """The effective options of a COPY statement, named as in PostgreSQL."""
 
     format: str = "text"  # text, csv, binary
     delimiter: str = "\t"

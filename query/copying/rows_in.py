@@ -1,7 +1,7 @@
-"""Lines of text, or of CSV, become rows of fields; cut anywhere, and each line once.
+"""Parses text and CSV COPY data into rows. The input may be split at any byte, and each line is parsed once.
 
-The first end of a line tells how all lines end. What is wrong with a line is kept until the rows before it were taken:
-they may have an error of their own, and that is the one that a client is told.
+The first line ending sets the style for all lines. A parse error is deferred until the preceding rows have been
+consumed, because an error in one of them must be reported first.
 
 Source: PostgreSQL 15, `CopyReadLineText`, `CopyReadAttributesText` and `CopyReadAttributesCSV` in
 `src/backend/commands/copyfromparse.c`.
@@ -29,7 +29,7 @@ LETTERS = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v"
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One row as it was sent."""
+    """One input line of COPY, with its number, raw bytes and fields."""
 
     number: int
     raw: bytes
@@ -48,11 +48,11 @@ def shown(text: str) -> str:
 
 
 class LineReader:
-    """Cuts what is sent into lines, and those into fields.
+    """Splits text or CSV COPY data into lines and fields.
 
     Args:
-        table: As messages call it.
-        names: Of the columns that are sent.
+        table: The table's name, for error messages.
+        names: The names of the copied columns.
     """
 
     def __init__(self, options: CopyOptions, table: str, names: Sequence[str]) -> None:

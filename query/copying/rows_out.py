@@ -1,4 +1,4 @@
-"""Rows become lines of text, or of CSV.
+"""Formats rows as text or CSV lines for COPY TO.
 
 Source: PostgreSQL 15, `CopyAttributeOutText` and `CopyAttributeOutCSV` in `src/backend/commands/copyto.c`.
 """

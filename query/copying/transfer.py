@@ -1,4 +1,4 @@
-"""COPY between a client and a table: what was read becomes values, and rows of an INSERT; what a query gives, lines.
+"""Executes COPY: turns a client's data into batches of INSERT rows, and a query's rows into COPY data.
 
 Source: PostgreSQL 15, `copyfrom.c` and `copyto.c`.
 """
@@ -35,12 +35,12 @@ Insert = Callable[[Sequence[Row], bool], Awaitable[int]]
 
 
 class FromClient:
-    """See `prepared.CopyIn`.
+    """Parses and inserts the data of COPY FROM STDIN. Implements `query.prepared.CopyIn`.
 
     Args:
-        table: As messages call it.
-        targets: The columns that are sent.
-        together: So many rows are inserted at a time.
+        table: The table's name, for error messages.
+        targets: The copied columns.
+        together: The number of rows per INSERT.
     """
 
     def __init__(
@@ -144,7 +144,7 @@ class FromClient:
 
 
 class ToClient:
-    """See `prepared.CopyOut`.
+    """Formats the rows of COPY TO STDOUT. Implements `query.prepared.CopyOut`.
 
     Args:
         source: The query whose rows are copied.
@@ -179,7 +179,7 @@ class ToClient:
 
 
 class CopyingOut:
-    """See `prepared.Execution`."""
+    """The portal (`query.prepared.Execution`) of a COPY TO statement."""
 
     columns: tuple[ResultColumn, ...] | None = None
 
@@ -200,7 +200,7 @@ class CopyingOut:
 
 
 class CopyingIn:
-    """See `prepared.Execution`; its tag is that of `CopyIn.finish`."""
+    """The portal (`query.prepared.Execution`) of a COPY FROM statement. `CopyIn.finish` returns its command tag."""
 
     columns: tuple[ResultColumn, ...] | None = None
 

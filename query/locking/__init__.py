@@ -1,5 +1,5 @@
-"""Locks across the mesh: the database's process at the leader is their keeper, and the others ask it.
+"""Cluster-wide SQL locks. The leader's SQL process is the lock manager, and the other nodes are its clients.
 
-The locks themselves are in `execution/locks.py`; what is said travels by `daemon/sql/lock_tunnels.py`. See
+The lock table is in `query.execution.locks`, and `daemon/sql/lock_tunnels.py` carries the messages. See
 docs/design/sql.md.
 """

@@ -1,7 +1,7 @@
-"""The side of a node that does not lead: its transactions get their locks from the keeper.
+"""The lock client on a follower, which requests its transactions' locks from the lock manager on the leader.
 
-What is granted is noted in this process's own locks. So nothing is asked for twice, and should this node come to lead,
-others still wait for its clients; but see `execution.lapses`.
+Granted locks are also recorded in the local lock table. So no lock is requested twice, and if this node becomes the
+leader, other transactions still wait for its sessions. For lost locks see `query.execution.lapses`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ LAPSES_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Obtained:
-    """What has come of asking. This node has applied all that was committed by those who had the locks before."""
+    """The result of a lock request. This node has applied all commits of the locks' previous holders."""
 
     is_anew: bool  # it has waited, or has not got all: whoever wanted them looks again, and asks again
     new: Sequence[Want] = ()  # those that it had not had
@@ -38,11 +38,11 @@ class Obtained:
 
 
 class KeeperElsewhere:
-    """The keeper, for as long as one tunnel to it lasts.
+    """A client of the lock manager on another node, for the lifetime of one tunnel.
 
     Args:
-        locks: Of this process.
-        say: To the keeper.
+        locks: This process's lock table.
+        say: Sends a message to the lock manager.
     """
 
     def __init__(self, locks: RowLocks, say: Callable[[ToKeeper | InSession], None]) -> None:

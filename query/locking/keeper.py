@@ -1,6 +1,6 @@
-"""The keeper's side: each transaction of another node has a holder among those of this process's own sessions.
+"""The lock manager, which enters remote transactions into the same lock table as the leader's own sessions.
 
-So all wait in one graph, and a cycle is seen as it closes, whichever nodes it goes through.
+All transactions share one wait-for graph, so a deadlock across nodes is detected as soon as it forms.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ HOLDERS_MAX = 16 * 1024
 
 
 class Keeper:
-    """The locks of one other node, for as long as its tunnel lasts.
+    """Serves the lock requests of one other node, for the lifetime of its tunnel.
 
     Args:
-        locks: Of this process.
-        access: To this node.
-        say: To the other one.
+        locks: This process's lock table.
+        access: Proposes entries through the local node.
+        say: Sends a message to the other node.
     """
 
     def __init__(self, locks: RowLocks, access: Access, say: Callable[[FromKeeper], None]) -> None:
@@ -82,7 +82,7 @@ def _is_sound(want: Want) -> bool:
 
 
 class _Request:
-    """An `Ask`, until it is answered."""
+    """A lock request (`Ask`) that has not been answered yet."""
 
     def __init__(
         self, locks: RowLocks, access: Access, holder: Holder, ask: Ask, say: Callable[[Granted], None]

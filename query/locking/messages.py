@@ -1,4 +1,4 @@
-"""What the keeper of the locks and another node's sessions say to each other, in order, through one tunnel."""
+"""The messages between the lock manager and another node's SQL process, delivered in order through one tunnel."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LAYERS_MAX = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Want:
-    """A table, rows of one, or values of a key: all of them or none."""
+    """A lock on a table, on some of its rows, or on key values. It is granted completely or not at all."""
 
     oid: int
     mode: str = ""  # of a table's lock; "": it is none
@@ -75,7 +75,7 @@ def keys_wanted(keys: Keys) -> Iterator[Want]:
 @LOCKS.message("locks.ask")
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """A transaction wants these, one after the other. What it still waited for it wants no more."""
+    """Requests locks for a transaction, in order. It cancels the transaction's previous pending request."""
 
     number: int
     holder: int
@@ -89,7 +89,7 @@ class Ask:
 @LOCKS.message("locks.granted")
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """The transaction has so many of the first of them; somebody else has the next one."""
+    """The reply that the first `count` requested locks are granted. Another transaction holds the next one, if any."""
 
     number: int
     count: int
@@ -100,7 +100,7 @@ class Granted:
 @LOCKS.message("locks.let-go")
 @dataclass(frozen=True, slots=True)
 class LetGo:
-    """See `RowLocks.release`; it ends a wait, too, and has no answer."""
+    """Releases a transaction's locks (`RowLocks.release`) and cancels its pending request. It has no reply."""
 
     holder: int
     merged: int
@@ -111,7 +111,7 @@ class LetGo:
 @LOCKS.message("locks.wants-permit")
 @dataclass(frozen=True, slots=True)
 class WantsPermit:
-    """A node asks for a permit (`permits`), or gives it back."""
+    """Requests or returns a cached insert lock (`query.locking.permits`)."""
 
     scope: tuple[int, ...]
     wants: bool
@@ -120,7 +120,7 @@ class WantsPermit:
 @LOCKS.message("locks.permitted")
 @dataclass(frozen=True, slots=True)
 class Permitted:
-    """The keeper gives a permit, or calls it back."""
+    """Grants or recalls a node's cached insert lock."""
 
     scope: tuple[int, ...]
     holds: bool
@@ -129,7 +129,7 @@ class Permitted:
 @LOCKS.message("locks.tenure")
 @dataclass(frozen=True, slots=True)
 class Tenure:
-    """What the node has, and is granted from now on, it has under this one."""
+    """Announces the lock epoch, a random id, under which the node holds its current and future locks."""
 
     number: int
 

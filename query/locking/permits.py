@@ -1,8 +1,8 @@
-"""A permit lets a node insert into a table without asking the keeper, by statements that are transactions of their own.
+"""Cached insert locks (permits), which let a node run autocommit INSERTs without contacting the lock manager.
 
-It is given while nobody has what such an insert would wait for: the table, or a value of one of its keys, or of a key
-that it refers to, or a row there FOR UPDATE. Whoever wants one of these waits until the permit is back, behind the
-inserts that are under way. Those wait for no lock, so a permit is part of no cycle.
+A permit is granted while no transaction holds a conflicting lock: on the table, on a value of one of its keys or of a
+referenced key, or FOR UPDATE on a referenced row. A conflicting request waits until the node has finished its running
+inserts and returned the permit. Those inserts wait for no lock, so a permit cannot be part of a deadlock.
 
 Source: Franklin, Carey, Livny, "Transactional Client-Server Cache Consistency" (TODS 22, 1997): callback locking.
 """
@@ -25,7 +25,7 @@ PERMITS_MAX = 256
 
 
 class PermitsHeld:
-    """Those of a node that does not lead, for as long as one tunnel lasts."""
+    """The cached insert locks that a follower holds, for the lifetime of its tunnel to the lock manager."""
 
     def __init__(self, say: Callable[[WantsPermit], None]) -> None:
         self._say = say
@@ -80,7 +80,7 @@ class PermitsHeld:
 
 
 class PermitsGiven:
-    """The same at the keeper."""
+    """The cached insert locks that the lock manager has granted to one node."""
 
     def __init__(self, locks: RowLocks, say: Callable[[Permitted], None]) -> None:
         self._locks, self._say = locks, say

@@ -1,4 +1,4 @@
-"""The ends that a database's process has of the tunnels about locks: one to the keeper, or those of all others."""
+"""The SQL process's lock tunnels: one to the lock manager on a follower, or one per other node on the leader."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ logger = logging.getLogger(__name__)
 
 
 class TunnelEnds:
-    """Those of one process.
+    """Dispatches the messages of one SQL process's lock tunnels.
 
     Args:
-        locks: Of its sessions.
-        access: To its node.
-        say: To its daemon.
+        locks: The process's lock table.
+        access: Access to the local node.
+        say: Sends a message to the daemon.
     """
 
     def __init__(self, locks: RowLocks, access: Access, say: Callable[[Passed | Closed], None]) -> None:

@@ -1,6 +1,6 @@
-"""PostgreSQL's protocol, version 3: a machine between bytes and messages, and the shell that serves it.
+"""The PostgreSQL wire protocol, version 3: I/O-free state machines, and the server that drives them.
 
-It knows a session by `query.backend` alone.
+The package uses sessions only through `query.backend`.
 
 Source: PostgreSQL 15, chapter 55.
 """

@@ -1,7 +1,6 @@
-"""A small client of a PostgreSQL server: for the daemon's API, for tools, and for tests of the other side.
+"""A small PostgreSQL client for the daemon's API, for tools, and for tests of the server.
 
-A query is asked at once with all that belongs to it, and its answer read as it comes: who does not read on holds the
-server back.
+It sends all messages of a query together and streams the response, so a slow reader applies backpressure.
 """
 
 from __future__ import annotations

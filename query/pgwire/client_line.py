@@ -1,4 +1,4 @@
-"""What a conversation needs of the bytes below it."""
+"""The transport interface through which the server talks to one client, and its errors."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ Answer = Callable[[bytes, Tell], bytes | None]
 
 
 class ClientGone(Exception):
-    """The client has closed the connection, or it broke: nobody is there to be told anything."""
+    """The client has closed the connection, or it broke, so no error can be sent."""
 
 
 class Stalled(ClientGone):
-    """The client has not read on for as long as it was given."""
+    """The client did not read its results before the timeout."""
 
 
 class TooQuiet(Exception):
-    """The client has said nothing for as long as it was given."""
+    """The client sent nothing before the timeout."""
 
 
 class Line(Protocol):
-    """The bytes below."""
+    """The byte stream to and from one client."""
 
     async def send(self, block: bytes) -> None:
         """Returns when it was handed on, so that a slow reader holds the session back; raises `ClientGone`."""

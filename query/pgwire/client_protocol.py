@@ -1,6 +1,6 @@
-"""The client's side of the protocol as a machine: what the server says becomes events.
+"""The client's state machine for the wire protocol, which turns the server's bytes into events.
 
-Values stay as text: who asks knows best what to make of them.
+Values stay in text form, and the caller converts them.
 
 Source: PostgreSQL 15, sections 55.2 and 55.7.
 """
@@ -32,7 +32,7 @@ TextRow = tuple[str | None, ...]
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """What the rows that follow have."""
+    """The columns of the rows that follow (RowDescription)."""
 
     columns: tuple[ResultColumn, ...]
 
@@ -44,7 +44,7 @@ class TextRows:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """A statement is at its end."""
+    """A statement has completed, or has reached its row limit if `has_more` is set."""
 
     tag: str
     has_more: bool = False  # rows beyond the limit that was asked for
@@ -62,14 +62,14 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """All was answered."""
+    """The server has answered all requests (ReadyForQuery)."""
 
     standing: Standing
 
 
 @dataclass(frozen=True, slots=True)
 class CopyBegins:
-    """`into`: the server waits for rows; else it sends them."""
+    """A COPY has started. If `into` is set the server expects rows, and otherwise it sends them."""
 
     into: bool
 
@@ -84,7 +84,7 @@ Event = Columns | TextRows | Done | Failed | Told | Ready | CopyBegins | CopiedR
 
 @dataclass(frozen=True, slots=True)
 class LoginPolicy:
-    """The ways in which the password may be proven."""
+    """The password authentication methods that the client accepts."""
 
     binding: bytes = b""  # the hash of the server's certificate, for SCRAM-SHA-256-PLUS
     requires_binding: bool = False
@@ -95,11 +95,11 @@ DEFAULT_POLICY = LoginPolicy()
 
 
 class ClientProtocol:
-    """One connection, from the login on.
+    """The client-side protocol state of one connection, starting with the login.
 
     Args:
-        password: Proven if the server asks for it.
-        nonce: Random bytes for that.
+        password: Used if the server requests authentication.
+        nonce: Random bytes for SCRAM.
     """
 
     def __init__(

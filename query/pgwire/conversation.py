@@ -1,9 +1,9 @@
-"""One client's queries, carried out with its session: what each message does, and what is answered.
+"""Handles one client's query messages: runs each against the session, and writes the replies.
 
-An INSERT by itself is committed when its series ends, and that may fail. So its tag is held back until then where Sync
-follows at once: a client hears "INSERT 0 1", or the error, and never both.
+An autocommit INSERT commits at Sync, and the commit may fail. So its command tag is held back if Sync follows
+immediately: the client receives either "INSERT 0 1" or the error, never both.
 
-Source: PostgreSQL 15, section 55.2; `src/backend/tcop/postgres.c` for the order of answers.
+Source: PostgreSQL 15, section 55.2; `src/backend/tcop/postgres.c` for the order of replies.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ TURNS = 16
 
 
 class Conversation:
-    """From the first ReadyForQuery to the end."""
+    """The message loop of one connection, from the first ReadyForQuery until it closes."""
 
     def __init__(
         self, protocol: ServerProtocol, session: Session, line: Line, limits: WireLimits, known: KnownWays

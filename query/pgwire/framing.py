@@ -1,7 +1,7 @@
-"""Where a message of the protocol ends: a stream of bytes, cut anywhere, becomes messages.
+"""Splits a byte stream into wire protocol messages.
 
-A message is a letter, its length as int32 (which counts itself), and a body; the first ones of a connection have no
-letter. Nothing is set aside for what is only announced: a long message takes memory as it arrives.
+A message is a type byte, an int32 length that includes itself, and a body. Startup packets have no type byte. Memory is
+allocated as the bytes arrive, and not from the declared length.
 
 Source: PostgreSQL 15, section 55.2.
 """
@@ -27,10 +27,10 @@ def broken(what: str, *, is_too_long: bool = False) -> FatalError:
 
 
 class MessageReader:
-    """Cuts what was received into messages.
+    """Splits received bytes into messages.
 
     Args:
-        lengths: The most bytes that a message may have, by its letter; one that is not there ends the connection.
+        lengths: The maximum size of a message, by type byte. A type that is not listed ends the connection.
     """
 
     __slots__ = ("_at", "_buffer", "_lengths", "_needed", "_partial")

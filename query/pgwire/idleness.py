@@ -1,4 +1,4 @@
-"""Finds a transaction whose client has gone quiet, by a look now and then: a timer would cost every statement time."""
+"""Detects sessions that are idle in a transaction by polling, because a timer would slow down every statement."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from query.pgwire.protocol import ServerProtocol
 
 
 class IdleWatch:
-    """Of one connection. Time counts from the first look that finds it idle, so it never ends too early."""
+    """One connection's idle-in-transaction timeout. It counts from the first idle poll, so it never fires early."""
 
     def __init__(self, protocol: ServerProtocol, line: SocketLine, session: Session) -> None:
         self._protocol = protocol

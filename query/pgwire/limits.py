@@ -1,4 +1,4 @@
-"""How much one client may ask for; what is beyond is told by name, and harms no other."""
+"""Resource limits that protect SQL clients from each other. Exceeding one gives an error that names it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from query.limits import Limit
 
 @dataclass(frozen=True, slots=True)
 class WireLimits:
-    """Of one connection, but for the first three."""
+    """The limits of the PostgreSQL server. The first three apply across connections, and the rest to each one."""
 
     connections_max: int = 200  # PostgreSQL's max_connections; beyond it 53300
     connections_a_role_max: int = 50  # but for superusers
@@ -52,10 +52,10 @@ DEFAULT_LIMITS = WireLimits()
 
 
 class Streaming:
-    """Rows that go out block by block: each is found in time, and `statement_timeout` is for all of them.
+    """Enforces `statement_timeout` across all batches of a streamed result.
 
     Args:
-        limit_s: Tells it; counted from the first block on, so that a short answer looks at no clock.
+        limit_s: Returns the timeout. It counts from the first batch, so a short result never reads the clock.
     """
 
     def __init__(self, limit_s: Callable[[], float]) -> None:

@@ -1,4 +1,4 @@
-"""A client's connection: a socket, TLS over it if the client asks, and who waits there when the server ends."""
+"""A client's socket, with optional TLS and with reads that a server shutdown can interrupt."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ LAST_WORD_S = 1.0
 
 
 class SocketLine:
-    """What a conversation sends and receives by.
+    """The socket transport of one client connection.
 
     Args:
-        stalled_s: A client that takes nothing for so long counts as gone.
+        stalled_s: A client that reads nothing for this long counts as disconnected.
 
     Raises:
-        OSError: The client is already gone.
+        OSError: The client has already disconnected.
     """
 
     def __init__(self, stream: trio.SocketStream, stalled_s: float) -> None:
@@ -154,12 +154,14 @@ class SocketLine:
 
 
 class _Answering:
-    """Answers while a client's task sleeps; the reactor sends it when everybody who is ready has had a turn.
+    """Answers fast-path requests without waking the connection's task.
+
+    The reactor sends the replies after it has served all ready sockets.
 
     Args:
-        seconds: So long the client may say nothing.
-        answer: What to say to something that has come.
-        is_ending: Whether the task has to wake up in any case.
+        seconds: The client's idle timeout.
+        answer: Computes the reply to received bytes.
+        is_ending: Returns whether the task must wake up regardless.
     """
 
     __slots__ = ("_answer", "_is_ending", "_seconds", "_stream", "asked", "left")

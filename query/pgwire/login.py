@@ -1,4 +1,4 @@
-"""Who a client is: trusted for where it comes from, or by a password that is proven with SCRAM-SHA-256.
+"""Client authentication: by trust in the connection's origin, or by password with SCRAM-SHA-256.
 
 Source: PostgreSQL 15, section 55.2.1 and 55.3.
 """
@@ -22,7 +22,7 @@ NOBODYS = str(stand_in("", b""))
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """What is known of a connection before anybody has said who he is."""
+    """The facts about a connection before authentication: its address, peer uid and use of TLS."""
 
     address: str = ""  # "" for one through a unix socket
     uid: int | None = None  # of the process at the other end of a unix socket
@@ -30,7 +30,7 @@ class Client:
 
 
 class Accounts(Protocol):
-    """Who may log in, and how."""
+    """Decides which clients need a password, and looks up the password verifiers of roles."""
 
     async def trusts(self, client: Client, user: str) -> bool:
         """Needs this client no password to be that user? Raises `FatalError` if it may not come in at all (28000)."""
@@ -41,7 +41,7 @@ class Accounts(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """What a login needs that nobody can guess; `binding` alone is public."""
+    """The server's inputs to a SCRAM exchange. All but `binding` must be unpredictable."""
 
     server_salt: bytes  # the same for all logins, and after a restart
     nonce: bytes

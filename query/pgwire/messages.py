@@ -1,8 +1,8 @@
-"""What a client says: each of its messages as a record, read from its body.
+"""The frontend (client to server) messages, and their parsers.
 
-A body that makes no sense is an error like others (08P01): where the next message begins is known all the same.
+A malformed body is a non-fatal error (08P01), because the start of the next message is still known.
 
-Source: PostgreSQL 15, section 55.7; `src/backend/tcop/postgres.c` for the words of errors.
+Source: PostgreSQL 15, section 55.7; `src/backend/tcop/postgres.c` for the wording of errors.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ COUNT = Struct("!H")
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """Any number of statements, to be answered at once."""
+    """A simple query, which may contain several statements."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Parse:
-    """A statement to be kept under a name; the one without a name lasts until the next."""
+    """Creates a prepared statement. The unnamed statement lasts until the next one replaces it."""
 
     name: str
     text: str
@@ -49,7 +49,7 @@ class Bind:
 
 @dataclass(frozen=True, slots=True)
 class Describe:
-    """What has the statement, or the portal, for columns?"""
+    """Requests the description of a prepared statement or a portal."""
 
     of: str  # "S" or "P"
     name: str
@@ -69,12 +69,12 @@ class Close:
 
 @dataclass(frozen=True, slots=True)
 class Flush:
-    """Send what is there."""
+    """Asks the server to send its buffered output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sync:
-    """The end of a series of messages: commit, and be ready."""
+    """Ends a series of extended-query messages: the server commits an implicit transaction and sends ReadyForQuery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class CopyData:
 
 @dataclass(frozen=True, slots=True)
 class CopyDone:
-    """All was sent."""
+    """Marks the end of the client's COPY data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,19 +94,19 @@ class CopyFail:
 
 @dataclass(frozen=True, slots=True)
 class FunctionCall:
-    """The old way to call a function by its number; refused."""
+    """The legacy call of a function by OID, which this server rejects."""
 
 
 @dataclass(frozen=True, slots=True)
 class Password:
-    """An answer within the login, whichever it is."""
+    """Any authentication response: a password or a SASL message."""
 
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Terminate:
-    """Farewell."""
+    """Announces that the client is closing the connection."""
 
 
 Message = (

@@ -1,7 +1,7 @@
-"""A client's portals, by their names.
+"""A connection's portals, by name.
 
-In a transaction block SQL has those that have one as cursors: FETCH goes on where Execute has stopped, and CLOSE ends
-them, or a savepoint that is undone.
+In a transaction block, a named portal is also an SQL cursor: FETCH continues where Execute stopped, and CLOSE or a
+rollback to an earlier savepoint closes it.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from query.pgwire.statements import Portal
 
 
 class Portals:
-    """Those of one client.
+    """The open portals of one connection.
 
     Args:
-        session: The client's, which knows what has become of the cursors.
+        session: The connection's session, which tracks the portals that are also cursors.
     """
 
     def __init__(self, session: Session) -> None:

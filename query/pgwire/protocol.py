@@ -1,7 +1,7 @@
-"""The server's side of the protocol, as far as it needs nobody else: which messages may come when, and what they are.
+"""The server's I/O-free protocol state machine, which decodes messages and enforces their order.
 
-A connection begins with openings (TLS?, cancel somebody, log in), goes on with the login, and then with queries. After
-an error within a series of messages all are passed over until Sync; while COPY takes rows, nothing else may come.
+A connection passes through startup packets (TLS, cancel or login), authentication and queries. After an error in the
+extended protocol, messages are skipped until Sync. During COPY FROM, only COPY messages are accepted.
 
 Source: PostgreSQL 15, section 55.2; `SocketBackend` in `src/backend/tcop/postgres.c`, and `copyfromparse.c`.
 """
@@ -41,12 +41,12 @@ SYNC, TERMINATE, FLUSH = b"SXH"
 
 @dataclass(frozen=True, slots=True)
 class SslRequest:
-    """To be answered with one letter: S or N."""
+    """A request for TLS. The reply is one byte, S or N."""
 
 
 @dataclass(frozen=True, slots=True)
 class GssRequest:
-    """Likewise, for encryption by Kerberos."""
+    """A request for GSSAPI (Kerberos) encryption. The reply is one byte."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class CancelRequest:
 
 @dataclass(frozen=True, slots=True)
 class Startup:
-    """Who wants to log in, and what for."""
+    """The startup message, with the user, the database and the session options."""
 
     user: str
     database: str
@@ -68,10 +68,10 @@ Opening = SslRequest | GssRequest | CancelRequest | Startup
 
 
 class ServerProtocol:
-    """What was received becomes messages; what is said waits here until it is taken.
+    """Decodes one connection's input into messages, and buffers its output until the caller takes it.
 
     Args:
-        met: Counts the limits that the client is told of, by their codes.
+        met: Counts the limit errors sent to the client, by limit code.
     """
 
     def __init__(self, limits: WireLimits, met: Counter[str] | None = None) -> None:

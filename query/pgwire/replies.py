@@ -1,4 +1,4 @@
-"""What the server says: each message as bytes.
+"""Encodes backend (server to client) messages.
 
 Source: PostgreSQL 15, sections 55.7 and 55.8.
 """

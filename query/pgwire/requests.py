@@ -1,4 +1,4 @@
-"""What a client says, as bytes: the other side of `messages`.
+"""Encodes frontend (client to server) messages. `query.pgwire.messages` decodes them.
 
 Source: PostgreSQL 15, section 55.7.
 """

@@ -1,4 +1,4 @@
-"""Rows as they stand in messages: functions that are made once for a statement, and are quick for each row.
+"""Builds row encoders and parameter decoders once per statement, so that each row is cheap to convert.
 
 Source: PostgreSQL 15, section 55.7, DataRow and Bind.
 """

@@ -1,7 +1,7 @@
-"""SCRAM-SHA-256: a password is proven without being sent, and the server keeps only what cannot be used to log in.
+"""SCRAM-SHA-256 authentication: the client, the server and the stored password verifier.
 
-Both sides, and the verifier that a role's password is kept as. Whoever names a user that does not exist goes through
-the same steps, with a salt that stays the same, and is refused at the end like one with a wrong password.
+The password is never sent, and the verifier is not enough to log in. An unknown user goes through the same exchange
+with a stable mock salt, and is rejected at the end as if the password were wrong.
 
 Source: RFC 5802 and 7677; PostgreSQL 15, section 55.3 and `src/backend/libpq/auth-scram.c`.
 """
@@ -36,7 +36,7 @@ NONCE_BYTES = 18
 
 @dataclass(frozen=True, slots=True)
 class Verifier:
-    """What is kept of a password."""
+    """The salt and derived keys that the server stores in place of a password."""
 
     iterations: int
     salt: bytes
@@ -78,13 +78,13 @@ def stand_in(user: str, server_salt: bytes) -> Verifier:
 
 
 class ScramServer:
-    """The server's side of one login.
+    """The server's side of one SCRAM exchange.
 
     Args:
-        user: For the words of a refusal; what the exchange itself says of it is not looked at, as in PostgreSQL.
-        verifier: None: nobody gets in.
+        user: The name for error messages. The name inside the exchange is ignored, as in PostgreSQL.
+        verifier: The role's verifier. With None, authentication always fails.
         nonce: `NONCE_BYTES` random bytes.
-        binding: The hash of the server's certificate, where there is one to bind to.
+        binding: The hash of the server's certificate, if channel binding is available.
     """
 
     def __init__(
@@ -150,11 +150,11 @@ class ScramServer:
 
 
 class ScramClient:
-    """The client's side.
+    """The client's side of one SCRAM exchange.
 
     Args:
         nonce: `NONCE_BYTES` random bytes.
-        binding: The hash of the certificate that the server has shown, to bind the login to it.
+        binding: The hash of the server's certificate, for channel binding.
     """
 
     def __init__(self, password: str, *, nonce: bytes, binding: bytes = b"") -> None:

@@ -1,6 +1,6 @@
-"""The PostgreSQL server: listeners, a task for each connection, who gets in, and an orderly end.
+"""The PostgreSQL server: listeners, a task per connection, admission, TLS, timeouts and graceful shutdown.
 
-What clients say is answered by `conversation.Conversation`; here are the sockets, TLS, and the time.
+`query.pgwire.conversation.Conversation` handles the queries.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class RelayedSession(ABC):
 
 
 class MakeSession(Protocol):
-    """Begins a session for somebody who has logged in."""
+    """Creates a session for an authenticated client."""
 
     async def __call__(self, user: str, database: str, options: Mapping[str, str]) -> Session | RelayedSession:
         """Raises `SqlError` if there is no such database or role, or the options cannot be."""
@@ -83,7 +83,7 @@ class MakeSession(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How clients who ask for it are encrypted."""
+    """The server's TLS context and channel binding data."""
 
     context: ssl.SSLContext
     binding: bytes = b""  # the hash of the certificate, if logins may be bound to it; not for Ed25519
@@ -91,7 +91,7 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class WireStatistics:
-    """A server's figures since it started, but for the first two, which are of now."""
+    """The server's counters. `connections` and `sessions` are current values, and the rest are totals since startup."""
 
     connections: int
     sessions: int

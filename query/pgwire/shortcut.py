@@ -1,8 +1,8 @@
-"""The short way for what clients do most: a prepared statement, asked in one packet, and maybe answered at once.
+"""The fast path for executing a prepared statement whose messages arrive in one packet.
 
-The same bytes come again and again, but for the parameters. So they are compared, and not read; and the answer is made
-of parts that are known, but for the rows. What is not exactly so goes the long way (`conversation`), and so does what
-fails, for nothing has happened here.
+Repeated executions differ only in their parameters, so the other bytes are compared instead of parsed, and the reply is
+precomputed except for its rows. Any other input goes to `query.pgwire.conversation`. So does a statement that fails,
+because the failed attempt has no effects.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ UNDESCRIBED = requests.execute("") + requests.SYNC
 
 
 class Series:
-    """How a client asks for the rows of one statement."""
+    """The byte pattern of the messages with which a client executes one prepared statement."""
 
     __slots__ = ("before", "formats", "head", "name", "readers", "settings", "statement", "tail", "ways", "write")
 
@@ -72,13 +72,13 @@ class Series:
 
 
 class Shortcut:
-    """Of one connection.
+    """One connection's fast path for repeated executions of prepared statements.
 
     Args:
-        named: A prepared statement by its name; None: there is none.
-        portals: The one without a name ends with the next.
-        close_portals: Ends them all.
-        executed: Its only element counts the statements that were executed.
+        named: Returns the prepared statement with a given name, or None.
+        portals: The open portals. The next Bind replaces the unnamed one.
+        close_portals: Closes all portals.
+        executed: An array of one element that counts the executed statements.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
-"""What a client has prepared: a statement with the ways to read its parameters and to write its rows, and portals.
+"""A connection's prepared statements and portals, with their parameter decoders and row encoders.
 
-The ways are worked out at the first use and kept: that takes as long as all the rest of a short query.
+These codecs are built on first use and cached, because building them takes as long as the rest of a short query.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Nothing:
-    """The statement without a word in it, which gives nothing, not even a tag."""
+    """The empty statement, which returns neither rows nor a command tag."""
 
     text: str = ""
     parameter_types: tuple[int, ...] = ()
@@ -63,7 +63,7 @@ PLAIN = frozenset(
 
 
 class Ways:
-    """How values go in and out, for one choice of formats."""
+    """A statement's parameter decoders and row encoder, for one choice of text and binary formats."""
 
     __slots__ = ("columns", "description", "formats", "is_plain", "parameter_types", "readers", "settings", "write")
 
@@ -99,7 +99,7 @@ class Ways:
 
 
 class KnownWays:
-    """The ways of statements that were used before, on whatever connection: clients say the same again and again."""
+    """A cache of statement codecs that all connections share, because clients repeat the same statements."""
 
     def __init__(self) -> None:
         self._by_text: dict[tuple[str, Formats], Ways] = {}
@@ -135,7 +135,7 @@ def _names_objects(prepared: Prepared) -> bool:
 
 
 class Statement:
-    """A prepared one."""
+    """A prepared statement with its cached codecs."""
 
     __slots__ = ("_known", "_settings", "_ways", "prepared", "source", "trace")
 
@@ -162,11 +162,11 @@ class Statement:
 
 
 class Statements:
-    """Those of one client, by their names; SQL's PREPARE and DEALLOCATE have the same names as the protocol.
+    """One connection's prepared statements by name. The protocol shares this namespace with PREPARE and DEALLOCATE.
 
     Args:
-        session: The client's.
-        known: How values are read and written, for all clients.
+        session: The connection's session.
+        known: The codec cache that all connections share.
     """
 
     def __init__(self, session: Session, known: KnownWays) -> None:

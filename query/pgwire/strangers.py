@@ -1,10 +1,10 @@
-"""Connections that have not logged in yet: how many there may be, and how fast they may guess passwords.
+"""Limits the number of unauthenticated connections, and throttles password guessing.
 
-A guesser can try many at once, and leave each time as soon as he would have been let in. So whoever was wrong too often
-waits *before* his next proof is looked at. So does the right password, if it comes from the same address for the same
-role: some seconds at most. From elsewhere it does not wait.
+An attacker could avoid a delay after a failure by guessing in parallel and disconnecting early. So after too many
+failures, the delay comes *before* the next password is checked. A correct password for the same role from the same
+address also waits, for a few seconds at most. Other addresses are not delayed.
 
-Source: PostgreSQL's auth_delay, which waits behind a wrong password; OpenSSH's MaxStartups.
+Source: PostgreSQL's auth_delay, which waits after a wrong password; OpenSSH's MaxStartups.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ REMEMBERED_MAX = 16_384
 
 
 class Strangers:
-    """Those of one server.
+    """Tracks one server's unauthenticated connections and failed logins.
 
     Args:
-        count_max: Beyond that the oldest one goes, of those from the address that has the most. To log in takes a
-            moment, so it hits who has no such intention.
-        wrong_max: Passwords within a minute, before anybody has to wait.
-        met: Counts the limits that they meet.
+        count_max: Above this many connections, the oldest one from the address with the most is closed. Real logins are
+            brief, so they are rarely affected.
+        wrong_max: The failed logins per minute after which attempts are delayed.
+        met: Counts how often each limit was reached.
     """
 
     def __init__(self, count_max: int, wrong_max: int, met: Counter[str]) -> None:

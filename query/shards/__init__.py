@@ -1,4 +1,10 @@
 """Sharded tables. The Raft log orders every transaction, and older rows are stored on holders.
 
+- A *holder* is a node or an attached PostgreSQL server that stores shards.
+- The *buffer* has the recently changed rows, on every trusted node. Holders *drain* it by copying those rows.
+- A *mark* records that the holders' version of a row is outdated.
+- `since` is the log index at which a transaction began, and the *horizon* is the oldest open `since`.
+- A shard's *floor* is the log index up to which all of its holders have drained.
+
 See docs/design/sharding.md.
 """

@@ -1,4 +1,4 @@
-"""Track where this node's open transactions began, because the horizon must not pass them."""
+"""Track the log indexes at which this node's open transactions began, so that later changes stay buffered."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from collections.abc import Callable
 
 
 class OpenTransactions:
-    """Thread-safe. The index is read under the lock, so a transaction never begins below an index that was reported."""
+    """The starting log indexes of this node's open transactions. Thread-safe.
+
+    The index is read under the lock, so a transaction never begins below an index that was reported.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

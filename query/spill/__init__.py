@@ -1,1 +1,1 @@
-"""What statements need beyond their share of memory goes to the disk, sealed: see docs/design/sql.md."""
+"""Encrypted temporary files for statements that exceed their memory budget. See docs/design/sql.md."""

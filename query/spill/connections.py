@@ -1,12 +1,12 @@
-"""Connections that read the store, and whose sorts and transient tables spill.
+"""SQLite connections that read the replicated tables, and spill sorts and transient tables to encrypted files.
 
-SQLite makes temporary files by the VFS of a connection's main database. That is one in memory here, and the store is
-attached by the library's own VFS: none of its pages comes through Python.
+SQLite creates temporary files through the VFS of a connection's main database. So the main database is an in-memory one
+with a custom VFS, and the store is attached with the native VFS, which keeps its pages out of Python.
 
-    store    the tables, read only
-    main     what a transaction has changed (`execution.overlay`); in memory
-    temp     the views that show both; in memory
-    spill    the tables of `main` that a COPY has made large (`spill.database`); attached while there are any
+    store    the replicated tables, read-only
+    main     the transaction's uncommitted changes (`query.execution.overlay`); in memory
+    temp     the views that combine both; in memory
+    spill    the tables of `main` that a COPY has made large (`query.spill.database`); attached while there are any
 
 Source: SQLite, "The SQLite OS Interface" and "Temporary Files Used By SQLite".
 """
@@ -27,7 +27,7 @@ merged through Python, where a statement can be ended."""
 
 
 class Connections(apsw.VFS):
-    """Makes those to the store in this file, and is their VFS."""
+    """Opens connections to the store's file, and serves as the VFS for their temporary files."""
 
     def __init__(self, path: str, key: bytes, spill: Spill) -> None:
         self._path, self._key, self._spill = path, key, spill
@@ -57,7 +57,7 @@ class Connections(apsw.VFS):
 
 
 class _File(SpillFile):
-    """As SQLite wants it. Nobody else has it and it outlives nothing: there are no locks, and nothing to sync."""
+    """A spill file with SQLite's VFS file interface. It is private and temporary, so it needs no locks or syncs."""
 
     def xRead(self, count: int, offset: int) -> bytes:
         interrupts.check()

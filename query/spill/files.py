@@ -1,7 +1,7 @@
-"""Files without a name that only this process can read, and how much of the disk they may take.
+"""Anonymous encrypted temporary files, and the limit on their disk space.
 
-Each has a key of its own, which is never written. A block is sealed by AES-GCM with the number of its write as the
-nonce. Those numbers stay in memory, so a block that was altered, moved or put back is an error.
+Each file has its own key, which is never stored. A block is encrypted with AES-GCM, with a write counter as the nonce.
+The nonces stay in memory, so an altered, moved or replayed block is detected.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ SORTS = 16
 
 @dataclass(frozen=True, slots=True)
 class SpillLimits:
-    """Of one process."""
+    """One process's limits on sort memory and on temporary disk space."""
 
     sort_bytes: int = SORT_BYTES  # of memory, for each sort or table of a statement
     bytes_max: int = 1024 * MIB  # of the disk, for all of them
@@ -44,13 +44,13 @@ class SpillLimits:
 
 
 class Spilled(Protocol):
-    """A file that counts towards the limit."""
+    """A temporary file that counts towards the limit on spill space."""
 
     room_bytes: int
 
 
 class Spill:
-    """The room for such files on the disk of a folder; for all threads."""
+    """Accounts for the disk space of the temporary files in one folder. Thread-safe."""
 
     def __init__(self, folder: Path, limits: SpillLimits) -> None:
         self.folder = folder
@@ -79,14 +79,14 @@ class Spill:
 
 
 class SpillFile:
-    """Bytes that are read and written anywhere, by one thread at a time. What was never written is zeros.
+    """A random-access encrypted temporary file, for one thread at a time. Unwritten ranges read as zeros.
 
     Args:
-        spill: Where it lies.
-        memory_bytes: So many at its beginning stay in memory; a file that has no more never touches the disk.
+        spill: Provides the folder and the space limit.
+        memory_bytes: The size of the prefix that stays in memory. A file within it never touches the disk.
 
     Raises:
-        SqlError: 53400, the limit; 53100, the disk is full; 58030, it fails; XX001, it gives what was not written.
+        SqlError: 53400 at the space limit, 53100 if the disk is full, 58030 on an I/O error, XX001 on corruption.
     """
 
     def __init__(self, spill: Spill, memory_bytes: int) -> None:
@@ -150,7 +150,7 @@ class SpillFile:
 
 
 class _SealedBlocks:
-    """The part on the disk. It goes when it is closed, or nobody has it any more, or with the process."""
+    """The encrypted on-disk part of a spill file. It is deleted on close, garbage collection or process exit."""
 
     def __init__(self, folder: Path) -> None:
         from cryptography.exceptions import InvalidTag  # some MiB, which most processes never need

@@ -1,4 +1,4 @@
-"""Rows that are kept for later: those of a cursor, or of a query behind which another statement has come."""
+"""Buffers result rows for a cursor, or for a query that is still open when the next statement starts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SHARE = 8
 
 
 class KeptRows:
-    """Rows by their numbers, from 0. The last ones are as they came, those before them packed into a `SpillFile`."""
+    """A row buffer, indexed from 0. The newest rows stay in memory, and older ones are packed into a `SpillFile`."""
 
     def __init__(self, spill: Spill) -> None:
         self._file = SpillFile(spill, spill.limits.sort_bytes // SHARE)

@@ -1,8 +1,8 @@
-"""PostgreSQL's own tables, `pg_catalog` and `information_schema`, whose rows follow from the catalog, and the functions
-that speak of the same objects, or of the session.
+"""`pg_catalog`, `information_schema`, and the system information functions.
 
-`all.find` has what computes the rows of a table, which `execution/system_tables.py` shows to SQLite; there is a file
-for each subject. `names.py` and `written.py` say how objects are called, and how they are defined.
+`query.system.all.find` returns the function that computes a table's rows from the catalog, and
+`query.execution.system_tables` exposes them to SQLite. `query.system.names` resolves and prints object names, and
+`query.system.written` prints definitions.
 
-Nothing here is kept: a session that asks for no system table has none.
+No rows are stored, so a session that queries no system table pays nothing for them.
 """

@@ -1,4 +1,4 @@
-"""Who may do what with an object, as `pg_class.relacl` and its like have it: {owner=arwdDxt/owner,=r/owner}.
+"""Formats privileges as ACL arrays, as in `pg_class.relacl`: {owner=arwdDxt/owner,=r/owner}.
 
 Source: PostgreSQL 15, section 5.7; `acl.c` (aclitemout, acldefault).
 """

@@ -1,4 +1,4 @@
-"""What is set, and who is there: `pg_settings`, `pg_stat_activity`, `pg_stat_database`.
+"""The views of settings and sessions: `pg_settings`, `pg_stat_activity`, `pg_stat_database`.
 
 Source: PostgreSQL 15, sections 54.24 and 28.2.3.
 """

@@ -1,4 +1,4 @@
-"""All system tables by name, from the modules of their families, which are imported when one is asked for."""
+"""Looks up system tables by name, and imports the modules that implement them on first use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What needs what: `pg_depend`, and `pg_rewrite`, for a view needs others through its rule. `pg_dump` sorts by them.
+"""`pg_depend`, by which `pg_dump` orders objects, and `pg_rewrite`, whose rules carry the dependencies of views.
 
 Source: PostgreSQL 15, sections 53.18 and 53.45; `getDependencies` in `pg_dump.c`.
 """

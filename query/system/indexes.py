@@ -1,4 +1,4 @@
-"""Indexes and constraints: `pg_index` and `pg_constraint`. A key has one number for both.
+"""`pg_index` and `pg_constraint`. A primary or unique key has the same OID as its index.
 
 Source: PostgreSQL 15, sections 53.13 and 53.26.
 """

@@ -1,6 +1,6 @@
-"""What a system table is: rows that are computed when somebody asks for them.
+"""The registry of system tables, whose rows are computed on demand.
 
-A row has only those columns by their names that say something; `usual_value` tells the others.
+A row maps column names to values. It may omit columns, and `usual_value` supplies their defaults.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FIRST_NORMAL_ID = 3
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """A database, and who looks at it."""
+    """The context for computing a system table: the catalog, and the caller's database, role and session."""
 
     catalog: Catalog
     database: Database
@@ -51,7 +51,7 @@ RowsWith = Callable[[Seen, int], Iterable[Record]]
 
 
 class SystemTables:
-    """Filled at import, constant then. One for each family; `query.system.all` has them together."""
+    """A registry of related system tables, filled at import. `query.system.all` combines the registries."""
 
     def __init__(self) -> None:
         self.rows: dict[str, Rows] = {}

@@ -1,4 +1,4 @@
-"""How objects are called: by their names, with the schema where a name alone would mean something else, or nothing.
+"""Resolves and prints object names. A name is schema-qualified if the search path would not find the object.
 
 Source: PostgreSQL 15, section 8.19; `regproc.c`.
 """

@@ -1,4 +1,4 @@
-"""Functions that give several rows about an object: its grants one by one, its options.
+"""Set-returning functions that list an object's grants or options.
 
 Source: PostgreSQL 15, sections 9.26.2, 9.26.3 and 9.27.10; `acl.c` (aclexplode).
 """

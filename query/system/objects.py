@@ -1,4 +1,4 @@
-"""Functions that say how objects are called, and how they are defined.
+"""SQL functions that return the names and definitions of catalog objects.
 
 Source: PostgreSQL 15, sections 9.26.3 to 9.26.6.
 """

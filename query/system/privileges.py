@@ -1,4 +1,4 @@
-"""has_table_privilege and its like: what somebody may do, by the names or the numbers of both.
+"""`has_table_privilege` and related functions, which take the role and the object by name or by OID.
 
 Source: PostgreSQL 15, section 9.26.2; `acl.c`.
 """

@@ -1,4 +1,4 @@
-"""The reg… types: numbers of objects that are written, and read, as names.
+"""The OID alias types such as `regclass`, whose values are read and printed as object names.
 
 Source: PostgreSQL 15, section 8.19; `regproc.c`.
 """
@@ -36,7 +36,7 @@ Find = Callable[[Seen, str], int | None]
 
 
 class Enums(Protocol):
-    """See `query.session.enum_types.SessionEnums`."""
+    """Looks up a session's enum types. `query.session.enum_types.SessionEnums` implements it."""
 
     def find(self, type_: int, *, newest: bool) -> EnumType | None: ...
 
@@ -45,7 +45,7 @@ class Enums(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """How objects of a kind are written, and found."""
+    """The functions that print and resolve the names of one OID alias type, and its error for an unknown name."""
 
     write: Write
     find: Find
@@ -244,10 +244,11 @@ def read(seen: Seen, type_: int, text: str) -> int:
 
 
 class SessionObjects:
-    """See `query.context.function_context.ObjectNames`.
+    """Converts between OIDs and names for one session. Implements `query.context.function_context.ObjectNames`.
 
     Args:
-        moment: Of the session; it gives None once that is gone. Plans outlive sessions, and have their settings.
+        moment: A weak reference to the source of the session's statement context. It returns None once the session is
+            gone, because cached plans keep a session's settings and outlive it.
         enums: Finds the session's enum types.
     """
 

@@ -1,4 +1,4 @@
-"""Roles: `pg_authid` and `pg_auth_members`, and the views of them for everybody.
+"""`pg_authid` and `pg_auth_members`, and the publicly readable views of roles.
 
 Source: PostgreSQL 15, sections 53.8, 53.9 and 54.21 to 54.31.
 """

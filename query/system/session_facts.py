@@ -1,4 +1,4 @@
-"""Functions that tell of the session, and of the server that it is on.
+"""SQL functions that return information about the session and the server.
 
 Source: PostgreSQL 15, sections 9.26, 9.27.1 and 9.27.2.
 """

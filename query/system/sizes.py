@@ -1,4 +1,4 @@
-"""Sizes, and how people write them.
+"""SQL functions that return the sizes of database objects, and format sizes with units.
 
 Source: PostgreSQL 15, section 9.27.7; `dbsize.c`.
 """

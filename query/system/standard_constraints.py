@@ -1,4 +1,4 @@
-"""`information_schema`: constraints, and the columns that they speak of.
+"""The `information_schema` views of constraints and their columns.
 
 Source: PostgreSQL 15, chapter 37.
 """

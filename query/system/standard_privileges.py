@@ -1,4 +1,4 @@
-"""`information_schema`: who may do what with tables, and which roles there are for the one who asks.
+"""The `information_schema` views of table privileges and of the current user's roles.
 
 Source: PostgreSQL 15, chapter 37.
 """

@@ -1,6 +1,6 @@
-"""`information_schema`: schemas, tables, their columns, views and sequences.
+"""The `information_schema` views of schemas, tables, columns, views and sequences.
 
-Each shows what somebody may do something with, as the SQL standard has it: `pg_catalog` shows all.
+Unlike `pg_catalog`, they show only objects on which the current user has a privilege, as the SQL standard requires.
 
 Source: PostgreSQL 15, chapter 37; `information_schema.sql` for the precision of types.
 """

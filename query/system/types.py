@@ -1,4 +1,4 @@
-"""`pg_type`, `pg_proc` and `pg_cast`: those that every database has, and the types of tables' rows.
+"""The built-in rows of `pg_type`, `pg_proc` and `pg_cast`, and the row types of tables.
 
 Source: PostgreSQL 15, sections 53.39 and 53.64.
 """

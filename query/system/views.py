@@ -1,6 +1,6 @@
-"""The views of `pg_catalog` for people, which say names instead of numbers.
+"""The convenience views of `pg_catalog`, which show names instead of OIDs.
 
-Source: PostgreSQL 15, chapter 54; section 28.2 for the statistics, of which this database keeps none but sizes.
+Source: PostgreSQL 15, chapter 54; section 28.2 for the statistics, of which this database keeps only sizes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the names mean that functions are given, and PostgreSQL's error where they mean nothing."""
+"""Resolves the object names in function arguments, and raises PostgreSQL's error for an unknown name."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Definitions written as the statements that would make them: what `pg_get_indexdef` and its like say.
+"""Prints catalog objects as DDL, for `pg_get_indexdef` and related functions.
 
-"Pretty" is how PostgreSQL calls the form for people: fewer brackets, and no schema where a name is enough.
+As in PostgreSQL, the "pretty" form omits unneeded parentheses and schema names.
 
 Source: PostgreSQL 15, `ruleutils.c`.
 """

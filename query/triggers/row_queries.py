@@ -18,7 +18,7 @@ def live_columns(table: Table) -> list[Column]:
 
 
 class RowEmitter(ChangeEmitter):
-    """Writes one such query.
+    """Generates the SQLite query that evaluates expressions over rows passed as parameters.
 
     After the first `parameters`, it takes for each of the `sources` a row: number, stamp and values in stored form.
     """

@@ -38,7 +38,7 @@ class _RowBinder(ChangeBinder):
 
 
 class TableTriggers:
-    """The plans for one table in one catalog."""
+    """One table's enabled triggers and their query plans, for one version of the catalog."""
 
     def __init__(self, catalog: Catalog, table: Table, settings: Settings, is_replica: bool) -> None:
         self.table = table

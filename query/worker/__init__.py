@@ -1,5 +1,5 @@
-"""Long statements, executed beside the process that has the sessions: see docs/design/sql.md.
+"""The worker process, to which the SQL process offloads long statements. See docs/design/sql.md.
 
-`asking.Worker` is what sessions know of it, `executing.work` all that it does, and `forking.ForkServer` begins it
-within some milliseconds. Nothing here knows a client.
+Sessions use it through `query.worker.asking.Worker`. `query.worker.executing.work` is its main function, and
+`query.worker.forking.ForkServer` starts it within milliseconds. The worker never talks to clients.
 """

@@ -1,4 +1,4 @@
-"""A transaction's rows on their way back from the worker, which may be more than fit into memory."""
+"""Receives a transaction's uncommitted rows back from the worker process. They may not fit into memory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from query.worker.messages import unpacked_changes
 
 
 class ArrivingRows:
-    """Keeps the batches in a spill file until all are here, and lets the overlay spill while it takes them."""
+    """Buffers row batches from the worker in a spill file, and lets the transaction spill while it loads them."""
 
     def __init__(self, overlay: Overlay, spill: Spill) -> None:
         self._overlay, self._spill = overlay, spill

@@ -1,7 +1,7 @@
-"""The worker, as sessions have it: statements go there, and rows come back.
+"""The SQL process's client of the worker process, which sends statements and receives rows.
 
-It is there from the first long statement on, until none has come for a while. What it wants of the node it is given
-here, as the daemon gives it to this process.
+The worker starts with the first long statement, and exits after an idle period. The SQL process serves the worker's
+calls to the node in the same way as the daemon serves its own.
 """
 
 from __future__ import annotations
@@ -64,13 +64,13 @@ IDLE_S = 30.0
 
 
 class Statement:
-    """One that the worker executes for a session; asked about by one task at a time.
+    """A session's handle on a statement that runs in the worker process. One task uses it at a time.
 
     Args:
-        number: Of this statement alone.
-        runner: Of the session.
-        life: Of the worker.
-        block: The transaction that has its locks, and lets go of them; None: it is one by itself.
+        number: The statement's unique id.
+        runner: The session's statement runner.
+        life: The worker process.
+        block: The transaction that owns and releases the statement's locks, or None for autocommit.
     """
 
     def __init__(self, number: int, runner: Runner, life: Life, block: Transaction | None) -> None:
@@ -142,12 +142,12 @@ class Statement:
 
 
 class Life:
-    """One process, from its beginning to its end.
+    """One worker process, from its start to its exit.
 
     Args:
-        forks: Begins it.
-        begin: What it is told of the node.
-        locks: Of the sessions here.
+        forks: Starts the process.
+        begin: Its startup configuration.
+        locks: The SQL process's lock table.
         serve: Starts its calls to shard holders.
     """
 
@@ -337,12 +337,12 @@ class Life:
 
 
 class Worker:
-    """The process for long statements; another one each time that there is none.
+    """Offloads long statements to a worker process, and starts one whenever none is running.
 
     Args:
-        forks: Begins it.
-        begin: What it is told of the node.
-        access: To the node.
+        forks: Starts the process.
+        begin: Its startup configuration.
+        access: Relays its calls to the daemon.
         serve: Starts its calls to shard holders.
     """
 

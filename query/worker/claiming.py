@@ -1,7 +1,7 @@
-"""The worker's transactions have their locks in the first process: only there is it seen who waits for whom.
+"""Takes the locks of the worker's transactions in the main SQL process, which has the wait-for graph.
 
-A statement is computed, and then claims its rows and keys. If it had to wait for one, or one was changed before it had
-it, it begins anew, and keeps what it has claimed.
+A statement runs first, and then locks its rows and keys. If it had to wait, or a row changed before it was locked, the
+statement restarts and keeps the locks that it has.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ClaimLocks = Callable[[Claim], Awaitable[bool]]
 
 
 class Wanted:
-    """Locks that are still to be claimed: numbers, by their table or key and the strength."""
+    """The row and key locks that are still to be requested, grouped by table or key and by lock strength."""
 
     def __init__(self) -> None:
         self.rows: dict[tuple[int, int], list[int]] = {}
@@ -69,7 +69,7 @@ def _packed(rows: Collection[int]) -> tuple[tuple[tuple[int, bytes], ...], bytes
 
 
 class ClaimingTransaction(PromptTransaction):
-    """A transaction whose rows others may have who are not of this process."""
+    """A transaction in the worker process, which requests its locks from the main SQL process."""
 
     claim: ClaimLocks
     others_have_keys = False

@@ -1,4 +1,4 @@
-"""The worker's side: statements come, are executed by sessions of its own, and their rows go back."""
+"""The main loop of the worker process: it receives statements, runs them in its own sessions, and returns rows."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ SESSIONS_KEPT = 4
 
 
 class Job:
-    """A statement that somebody waits for, or a transaction that is held.
+    """A statement that the worker runs, or an open transaction that it holds for a session.
 
     Args:
-        number: Of the statement.
-        session: That executes it.
-        line: To who waits for it.
+        number: The statement's id.
+        session: The worker session that runs it.
+        line: The channel to the main SQL process.
     """
 
     def __init__(self, number: int, session: WorkerSession, line: WorkLine) -> None:
@@ -109,11 +109,11 @@ class Job:
 
 
 class Executing:
-    """Executes statements.
+    """Serves the requests that the main SQL process sends to the worker.
 
     Args:
-        line: By which they come.
-        sessions: What those of this process share.
+        line: The channel to the main SQL process.
+        sessions: The state that the worker's sessions share.
     """
 
     def __init__(self, line: WorkLine, sessions: Sessions) -> None:

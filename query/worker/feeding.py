@@ -1,4 +1,4 @@
-"""A COPY FROM that the worker executes, as a client's session has it: what the client sends goes there unread."""
+"""The session's side of a COPY FROM that runs in the worker process. The client's data is forwarded unparsed."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from query.worker.messages import Feed, Found
 
 
 class Feeding:
-    """See `prepared.CopyIn`.
+    """A `query.prepared.CopyIn` that forwards COPY data to the worker process.
 
     Args:
-        like: The same COPY, as it would be executed here.
-        statement: That the worker has begun.
-        held: Its transaction.
+        like: The same COPY, as it would run locally.
+        statement: The COPY that the worker has started.
+        held: Its transaction in the worker.
     """
 
     def __init__(self, like: CopyIn, statement: Statement, held: HeldRows) -> None:

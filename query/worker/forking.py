@@ -1,8 +1,8 @@
-"""Processes that begin within some milliseconds: they are forked off one that has loaded the program, and done nothing.
+"""A fork server, which starts processes within milliseconds by forking an idle process with the code preloaded.
 
-A new Python needs half a second to load it. A process that has threads, or has opened a database, cannot be forked:
-locks that others held would stay locked, and SQLite would believe in locks that the new one has not. So one is set
-aside at the start. What it has loaded it shares with the first.
+A new interpreter needs half a second for its imports. A process with threads or an open database cannot fork safely:
+the locks of other threads would stay locked, and SQLite would assume file locks that the child lacks. So the fork
+server is split off at startup. It shares the loaded code with its parent.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ DESCRIPTORS_MAX = 8
 
 
 class ForkServer:
-    """Begins processes; to be made before there are threads, or open databases. It ends with the process that made it.
+    """Forks worker processes, and exits with its parent. Create it before starting threads or opening databases.
 
     Args:
-        work: What they do.
-        others: Descriptors of this process that they must not have: who waits for their end would wait for theirs too.
+        work: The main function of each child.
+        others: File descriptors that the children must not inherit, because that would delay EOF at the other end.
     """
 
     def __init__(self, work: Work, others: Sequence[int]) -> None:

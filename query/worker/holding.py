@@ -1,7 +1,7 @@
-"""A transaction whose rows lie with the worker, as the client's session has it (docs/design/sql.md).
+"""The session's side of a transaction whose uncommitted rows are in the worker process (docs/design/sql.md).
 
-All else of it stays here: locks, savepoints, cursors, what was set. So do the rows that it had before; the worker has a
-copy of them, and those of all later versions.
+Locks, savepoints, cursors and settings stay in the session, as do the rows written before the handover. The worker has
+a copy of those rows, and all later changes.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from query.worker.snapshots import last_changes, looked_at
 
 
 class HeldRows:
-    """Those of one transaction. Whatever asks the worker raises as `Statement.ask`.
+    """A handle on one transaction's uncommitted rows in the worker. Calls to the worker raise as `Statement.ask`.
 
     Args:
-        whole: Stands for the transaction at the worker.
-        transaction: Of the session.
+        whole: The handle that identifies the transaction in the worker.
+        transaction: The session's transaction.
     """
 
     def __init__(self, whole: Statement, transaction: PromptTransaction) -> None:

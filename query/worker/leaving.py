@@ -1,4 +1,4 @@
-"""Which statements another session of the same node can execute as well, so that the worker can."""
+"""Decides whether a statement can be offloaded to the worker process, which lacks the session's private state."""
 
 from __future__ import annotations
 

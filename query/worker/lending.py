@@ -1,7 +1,7 @@
-"""Values of sequences for a statement that the worker executes: the sessions' process lends it those that it has.
+"""Lends the SQL process's cached sequence values to statements that run in the worker process.
 
-Values of the worker's own would leave a gap behind each long INSERT, and the session's next row would get a lower
-number than its last.
+If the worker reserved its own values, each long INSERT would leave a gap, and the session's next row would get a lower
+value than its previous one.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ BorrowValues = Callable[[int, int], Awaitable[list[int]]]
 
 
 class Lender:
-    """The session's side, for one statement."""
+    """Lends sequence values to one offloaded statement, and takes back the unused ones."""
 
     def __init__(self, state: SessionState) -> None:
         self._state = state
@@ -56,7 +56,7 @@ class Lender:
 
 
 class BorrowedValues(SequenceValues):
-    """The worker's side, for one session there."""
+    """The sequence values that a worker session has borrowed from the main SQL process."""
 
     borrow: BorrowValues
     _borrowed = 0

@@ -1,11 +1,11 @@
-"""What the process that has the sessions and its worker say about statements; about the node see `channel.messages`.
+"""The messages about statements between the SQL process and its worker. See also `query.channel.messages`.
 
-The worker is asked something about a statement of some number (`Understand`, `Execute`, `More`, `Feed`), and answers
-before it is asked the next thing about that one. Meanwhile it may want locks for it (`Claim`) or values of a sequence
-(`Borrow`), and hear that its client does not wait any longer (`Cancel`). With `End` the number is forgotten.
+Each statement has a number, and at most one outstanding request (`Understand`, `Execute`, `More`, `Feed`). While it
+runs, the worker may request locks (`Claim`) or sequence values (`Borrow`), and may receive `Cancel`. `End` releases the
+number.
 
-A transaction whose rows it is to `Hold` has such a number, too. Its statements, `HandOver` and `Finish` have their own,
-and come one after the other: so what fails, or is answered late, concerns none but itself.
+A transaction that is moved to the worker with `Hold` also has a number. Its statements, `HandOver` and `Finish` run in
+sequence under their own numbers, so a failure or a late reply affects only one of them.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Texts = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """The session that a statement is for, as far as its meaning goes by that."""
+    """The session state that the worker needs to run a statement on the session's behalf."""
 
     process_number: int
     database: int
@@ -57,7 +57,7 @@ class Asker:
 @WORK.message("understand")
 @dataclass(frozen=True, slots=True)
 class Understand:
-    """What is this? The answer is `Understood`."""
+    """Asks the worker to parse and analyze a statement. The reply is `Understood`."""
 
     number: int
     asker: Asker
@@ -68,7 +68,7 @@ class Understand:
 @WORK.message("execute")
 @dataclass(frozen=True, slots=True)
 class Execute:
-    """Do it; the answer is `Found`."""
+    """Asks the worker to execute a statement. The reply is `Found`."""
 
     number: int
     asker: Asker
@@ -84,7 +84,7 @@ class Execute:
 @WORK.message("more")
 @dataclass(frozen=True, slots=True)
 class More:
-    """The next rows; the answer is `Found`."""
+    """Requests a statement's next rows. The reply is `Found`."""
 
     number: int
     rows_max: int
@@ -93,7 +93,7 @@ class More:
 @WORK.message("feed")
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """What the client of a COPY has sent; the answer is `Found`."""
+    """Forwards a client's COPY data to the worker. The reply is `Found`."""
 
     number: int
     payload: bytes | None  # None: that was all
@@ -102,7 +102,7 @@ class Feed:
 @WORK.message("hold")
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """The next rows that a transaction has changed until now; the answer is `Holding`."""
+    """Sends the worker the next batch of a transaction's uncommitted rows. The reply is `Holding`."""
 
     number: int
     asker: Asker
@@ -113,7 +113,7 @@ class Hold:
 @WORK.message("holding")
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """It has them."""
+    """The reply that the worker has received the rows of a `Hold`."""
 
     number: int
     last_changes: tuple[tuple[int, int], ...] = ()  # behind the last ones; see `worker.snapshots`
@@ -122,7 +122,7 @@ class Holding:
 @WORK.message("finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """Commit the transaction that is held; the answer is `Finished`."""
+    """Asks the worker to commit the transaction that it holds. The reply is `Finished`."""
 
     number: int
     asker: Asker
@@ -135,7 +135,7 @@ class Finish:
 @WORK.message("finished")
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """All can see it."""
+    """The reply that the transaction is committed and visible."""
 
     number: int
     has_changed: bool
@@ -144,7 +144,7 @@ class Finished:
 @WORK.message("hand-over")
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """The next rows of the transaction that is held; the answer is `Handed`."""
+    """Requests the next batch of a transaction's uncommitted rows back from the worker. The reply is `Handed`."""
 
     number: int
     asker: Asker
@@ -154,7 +154,7 @@ class HandOver:
 @WORK.message("handed")
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """As in `Hold`."""
+    """A batch of uncommitted rows that the worker returns, encoded as in `Hold`."""
 
     number: int
     rows: bytes
@@ -164,7 +164,7 @@ class Handed:
 @WORK.message("cancel")
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Whatever is done for it ends soon, and is answered."""
+    """Cancels a statement. Its outstanding request still gets a reply."""
 
     number: int
 
@@ -172,7 +172,7 @@ class Cancel:
 @WORK.message("end")
 @dataclass(frozen=True, slots=True)
 class End:
-    """Nobody wants more of it."""
+    """Closes a statement, so that the worker can discard its state."""
 
     number: int
 
@@ -180,7 +180,7 @@ class End:
 @WORK.message("understood")
 @dataclass(frozen=True, slots=True)
 class Understood:
-    """What a client is told that prepares it."""
+    """The description of a prepared statement, with its parameter types and result columns."""
 
     number: int
     types: tuple[int, ...]
@@ -193,7 +193,7 @@ class Understood:
 @WORK.message("refused")
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """It has failed; the fields are those of the error, and of `SqlError`."""
+    """The reply that a request failed, with the fields needed to rebuild the error."""
 
     number: int
     code: str
@@ -223,7 +223,7 @@ class Refusal:
 @WORK.message("found")
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Rows; behind the last ones the statement is done, and committed unless its transaction is held."""
+    """A batch of result rows. After the last one the statement is committed, unless it is in a held transaction."""
 
     number: int
     columns: tuple[ResultColumn, ...] | None
@@ -238,7 +238,7 @@ class Found:
 @WORK.message("stays")
 @dataclass(frozen=True, slots=True)
 class Stays:
-    """Only the session itself can do this; nothing has happened."""
+    """The reply that a statement cannot be offloaded and must run in its own session. Nothing was executed."""
 
     number: int
 
@@ -246,7 +246,7 @@ class Stays:
 @WORK.message("claim")
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The statement is about to change these rows, or values of a key; the answer is `Claimed`."""
+    """The worker's request to lock rows or key values that a statement will change. The reply is `Claimed`."""
 
     number: int
     oid: int  # of the table, or the key
@@ -259,7 +259,7 @@ class Claim:
 @WORK.message("claimed")
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """Others wait for it now."""
+    """The reply to `Claim`: the locks are granted, unless `refusal` is set."""
 
     number: int
     has_waited: bool  # for another one: it has to be computed anew
@@ -270,7 +270,7 @@ class Claimed:
 @WORK.message("borrow")
 @dataclass(frozen=True, slots=True)
 class Borrow:
-    """The statement has run out of values of a sequence; the answer is `Lent`."""
+    """The worker's request for more values of a sequence. The reply is `Lent`."""
 
     number: int
     sequence: int
@@ -280,7 +280,7 @@ class Borrow:
 @WORK.message("lent")
 @dataclass(frozen=True, slots=True)
 class Lent:
-    """More of them, or why not."""
+    """The reply to `Borrow`: more sequence values, or an error."""
 
     number: int
     values: bytes  # a list, by msgpack
@@ -290,7 +290,7 @@ class Lent:
 @WORK.message("repay")
 @dataclass(frozen=True, slots=True)
 class Repay:
-    """Before the last answer about a statement that has borrowed; both are by the sequence."""
+    """Reports each borrowed sequence's unused count and current value, before the statement's final reply."""
 
     number: int
     left: tuple[tuple[int, int], ...]  # so many of the last ones were not taken
@@ -300,13 +300,13 @@ class Repay:
 @WORK.message("ping")
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """To be answered with `Awake`."""
+    """A liveness check of the worker. The reply is `Awake`."""
 
 
 @WORK.message("awake")
 @dataclass(frozen=True, slots=True)
 class Awake:
-    """It can hear."""
+    """The worker's reply to `Ping`."""
 
 
 Opening = Understand | Execute | Hold | Finish | HandOver
@@ -326,7 +326,7 @@ def is_last(answer: Answer) -> bool:
 
 
 class WorkLine(AnyLine[Message]):
-    """Between the sessions' process and its worker."""
+    """The channel for statements between the SQL process and its worker."""
 
     codec = WORK
 

@@ -1,4 +1,4 @@
-"""The rows of a query that the worker executes, as a client's session has them."""
+"""The session's side of a result whose rows come from the worker process."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from query.worker.messages import Found, More, unpacked
 
 
 class WorkerReading(Reading):
-    """See `Reading`: the same, but for where rows are found.
+    """A query result (`Reading`) that fetches its rows from the worker process.
 
     Args:
-        runner: Of the session.
-        statement: That the worker has.
-        first: What it has answered.
-        is_committed: They are what a change returns that has happened: it is too late to cancel that.
+        runner: The session's statement runner.
+        statement: The statement in the worker.
+        first: The worker's first reply.
+        is_committed: The rows are the RETURNING output of a committed write, which can no longer be cancelled.
     """
 
     def __init__(self, runner: Runner, statement: Statement, first: Found, *, is_committed: bool) -> None:

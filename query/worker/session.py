@@ -1,4 +1,4 @@
-"""The worker's own sessions: each executes statements for one of the first process after the other."""
+"""The sessions of the worker process. Each acts for one client session at a time, and is then reused."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ usual turn, and threads that take Python's lock from each other at each row need
 
 
 class ActingState(SessionState):
-    """As another session says."""
+    """Session state that adopts the user, database and settings of the session that offloaded a statement."""
 
     def __init__(self, sessions: Sessions, connection: Connection, asker: Asker) -> None:
         role = sessions.catalogs.read(connection.sqlite).role(asker.user)
@@ -78,7 +78,7 @@ class ActingState(SessionState):
 
 
 class WorkerSession(SqlSession):
-    """One that executes statements for others."""
+    """A session in the worker process that runs statements on behalf of client sessions."""
 
     state: ActingState
     copied_together = 8192

@@ -1,5 +1,8 @@
-"""A snapshot cannot leave its connection. The worker takes a later one, which is as good for each statement whose
-tables nobody has changed between the two (docs/design/sql.md)."""
+"""Decides whether the worker's snapshot can replace the session's, which cannot leave its SQLite connection.
+
+The worker takes a later snapshot. That is equivalent for a statement if none of its tables changed between the two
+(docs/design/sql.md).
+"""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ class Client:
 
 
 class Leases:
-    """The leases of one manager."""
+    """Keeps the advisory lock leases in the Raft log in step with the nodes connected to this lock manager."""
 
     def __init__(self, access: Access) -> None:
         self._access = access

@@ -50,7 +50,10 @@ Change = Put | Delete | Purge
 
 
 class Backend(Protocol):
-    """Any thread may read. One thread at a time writes. Every failure is a `FreecloudError`."""
+    """The storage for a holder's shards.
+
+    Any thread may read. One thread at a time writes. Every failure is a `FreecloudError`.
+    """
 
     def state(self) -> CopyState:
         """Return the committed state, or an empty one if there is no copy."""

@@ -25,7 +25,9 @@ COMPACTED_BYTES_MIN = 256 * 1024
 
 
 class Round:
-    """One pass over a copy. `state` and the pending changes must agree whenever `save` can be called.
+    """One pass that brings a holder's shards up to date with the replicated store.
+
+    `state` and the pending changes must agree whenever `save` can be called.
 
     Args:
         check_running: Raises if the holder is stopping.

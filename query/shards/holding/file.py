@@ -49,10 +49,10 @@ _DAMAGE = (apsw.CorruptError, apsw.NotADBError, apsw.FormatError, DamagedError)
 
 
 class ShardFile:
-    """See `Backend`. The file is created by the first write.
+    """The `Backend` that stores shards in a local SQLite file. The first write creates the file.
 
     Args:
-        free_bytes_min: The part of the disk that rows must leave free.
+        free_bytes_min: The disk space that must stay free.
     """
 
     def __init__(self, folder: Path, key: bytes, free_bytes_min: int = 0) -> None:

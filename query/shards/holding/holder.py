@@ -1,4 +1,4 @@
-"""One holder: it answers reads from its backend, and does in a thread the work that a poll asks for."""
+"""A shard holder: it serves reads from its storage, and updates its shards in a thread when the leader polls it."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class StoreReader:
 
 
 class Holder:
-    """Thread-safe."""
+    """Serves and updates the shards of one node or attached server. Thread-safe."""
 
     def __init__(self, name: str, backend: Backend, access: Access, store: StoreReader) -> None:
         self.name, self.backend = name, backend

@@ -31,7 +31,7 @@ QUIET_ROUNDS = 2
 
 
 class InProcessHolders:
-    """See `Holders`. The nodes are `node-1`, `node-2` and so on, and attached holders count too.
+    """A `Holders` transport to shard holders in this process: `node-1`, `node-2` and so on, and attached servers.
 
     Args:
         apply: Applies an entry to the store.

@@ -74,7 +74,7 @@ def schema_of(instance: Instance) -> str:
 
 
 class InstanceCopy:
-    """See `Backend`. The schema is created by the first write."""
+    """The `Backend` that stores shards on an attached PostgreSQL server. The first write creates the schema."""
 
     def __init__(self, instance: Instance, urls: InstanceUrls) -> None:
         self.instance = instance

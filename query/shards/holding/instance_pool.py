@@ -16,7 +16,7 @@ WAIT_S = 30.0
 
 
 class InstancePool:
-    """Thread-safe."""
+    """A thread-safe pool of connections to one attached PostgreSQL server."""
 
     def __init__(self, connect: Callable[[], InstanceClient]) -> None:
         self._connect = connect

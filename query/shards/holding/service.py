@@ -29,7 +29,7 @@ STOP_S = 10.0
 
 
 class HolderService:
-    """Any thread may call it. It opens nothing before the first request."""
+    """Dispatches shard requests to this node's storage or to attached servers, opened on first use. Thread-safe."""
 
     def __init__(self, access: Access, folder: Path, key: bytes, node_id: str) -> None:
         self.access = access

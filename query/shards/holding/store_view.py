@@ -24,7 +24,7 @@ INDEX_COLUMNS_MAX = 8
 
 
 class StoreView:
-    """Reads through a connection that is in a read transaction."""
+    """Reads the shard map and the buffered changes through a connection that is in a read transaction."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection

@@ -33,10 +33,10 @@ HEDGE_S = 3.0
 
 
 class Transfer:
-    """The copying in one round, after its drain.
+    """Copies newly assigned shards from other holders, after a round has applied the buffered changes.
 
     Args:
-        skipped: Shards whose holders did not answer since the last poll. More are added.
+        skipped: Shards whose holders have not answered since the last poll. The transfer adds to it.
     """
 
     def __init__(self, current: Round, holders: Holders, skipped: set[int]) -> None:

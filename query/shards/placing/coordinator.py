@@ -45,7 +45,9 @@ class Decision:
 
 
 class Coordinator:
-    """The caller asks for `polls`, sends them, passes each outcome to `answered`, and calls `decide` after a round.
+    """The leader's state machine for placing shards and trimming the buffer of recent changes.
+
+    The caller asks for `polls`, sends them, passes each outcome to `answered`, and calls `decide` after a round.
 
     Args:
         drop_after_s: A holder that is silent for this long loses its shards.

@@ -32,7 +32,7 @@ WEIGHT_CHANGE = 0.2
 
 
 class Health:
-    """One candidate's answers to polls."""
+    """The health of one possible shard holder, judged by its replies to the leader's polls."""
 
     def __init__(self) -> None:
         self.report: Report | None = None  # None after a failed poll

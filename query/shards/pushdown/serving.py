@@ -71,7 +71,7 @@ class _Job:
 
 
 class FragmentServer:
-    """Thread-safe.
+    """Runs pushed-down query fragments on this node's shards. Thread-safe.
 
     Args:
         connect: Opens a connection that can spill its sorts.

@@ -63,7 +63,7 @@ def changed_meanwhile() -> SqlError:
 
 
 class CommittedRows:
-    """Reads one definition of one table."""
+    """Reads the committed rows of one sharded table, for one version of its schema."""
 
     def __init__(self, source: Source, table: ShardedTable, catalog: Catalog) -> None:
         self.table = table

@@ -20,7 +20,7 @@ SHARDS_MAX = 100_000
 
 
 class Remembered:
-    """Those of one table. Forgetting is always safe, so everything is dropped when the limit is reached."""
+    """A transaction's cache of rows fetched from one sharded table. It is cleared when full, which is always safe."""
 
     def __init__(self, bytes_max: int) -> None:
         self.shards: dict[int, int] = {}

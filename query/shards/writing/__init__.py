@@ -1,1 +1,1 @@
-"""The session's side of a transaction on sharded tables: its `since`, its checks and the images in its commit."""
+"""The session's side of writes to sharded tables: the starting log index, key checks and row images for the commit."""

@@ -21,7 +21,10 @@ from query.types import Value
 
 
 class Images:
-    """The images of one transaction. Every method may wait for holders, so it must run in a job."""
+    """The original rows that one transaction sends with its commit, for conflict detection.
+
+    Every method may block on shard holders, so it must run in a job.
+    """
 
     def __init__(self, connection: Connection, registration: Registration) -> None:
         self._connection = connection

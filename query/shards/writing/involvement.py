@@ -1,4 +1,4 @@
-"""Decide whether a statement or a definition involves sharded tables. All others keep their fast paths."""
+"""Decide whether a query, a write or a DDL statement involves sharded tables. All others keep their fast paths."""
 
 from __future__ import annotations
 

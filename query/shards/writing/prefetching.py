@@ -1,4 +1,4 @@
-"""Fetch the rows that a rule will look up one by one, in one request to each holder."""
+"""Prefetch the rows that a constraint check will look up one by one, with one request to each shard holder."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keep the horizon from passing a transaction or a query while it may read sharded tables."""
+"""Register a transaction or query that may read sharded tables, so that changes after its start stay buffered."""
 
 from __future__ import annotations
 

@@ -16,13 +16,13 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from math import inf
 
+from gossip.encryption import SEAL_OVERHEAD_BYTES
 from gossip.events import MemberDown
 from gossip.members import MemberState
 from gossip.messages import GOSSIP, Claim, Packet, RecordAdvert, Update, WirePacket
 from gossip.outbox import Exchange
-from gossip.postman import Postman
+from gossip.packet_builder import PacketBuilder
 from gossip.profiles import LAN, Profile
-from gossip.seal import SEAL_OVERHEAD_BYTES
 from gossip.swim import Swim
 from mesh.names import NodeId
 
@@ -48,7 +48,7 @@ PLAIN = Profile(
 )
 
 
-class PlainPostman(Postman):
+class PlainPostman(PacketBuilder):
     """Does not tell the accused first (no buddy system)."""
 
     def _fill(self, body: object, first: tuple[bytes, ...]) -> bytes:

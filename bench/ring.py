@@ -20,7 +20,7 @@ from math import log
 
 from bench.harness import Claim, Figure, Peer, Run, main
 from consensus.layout.change import Holder, next_layout, zone_limit
-from consensus.layout.shares import FINE, Room, exact_shares
+from consensus.layout.shares import FINE, ShareBounds, exact_shares
 from consensus.layout.table import PARTITIONS, Layout
 from mesh.names import NodeId
 
@@ -113,7 +113,7 @@ def apart(members: Sequence[Holder], preferred: Iterable[Iterable[int]]) -> Rows
 
 def shares(members: Sequence[Holder]) -> dict[NodeId, float]:
     """How many partitions each node holds in perfect balance."""
-    rooms = [Room(member.zone, member.weight, 0, 0, PARTITIONS) for member in members]
+    rooms = [ShareBounds(member.zone, member.weight, 0, 0, PARTITIONS) for member in members]
     most = {member.zone: zone_limit(members, COPIES) * PARTITIONS for member in members}
     exact = exact_shares(rooms, most, min(COPIES, len(members)) * PARTITIONS)
     return {member.node_id: share / FINE for member, share in zip(members, exact, strict=True)}

@@ -33,7 +33,7 @@ from bench.meshes import mesh, scratch
 from bench.processes import processes, tree
 from bench.samples import NotMeasuredError, percentile
 from bench.sql_hostile import ANSWERS, CROWD, NOTES, ROWS, SECONDS, TABLE, harmed
-from consensus.fsm.part_copies import SETTLE_EVERY_S
+from consensus.fsm.state_transfer import SETTLE_EVERY_S
 from daemon.config.home import Home
 from tests.e2e.cluster import Daemon
 

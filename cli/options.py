@@ -123,7 +123,7 @@ def client_of(options: argparse.Namespace, *, tell_age: bool = True, unlock_s: f
         token = token_for(node, unlock_s)
     elif not is_linux() and not socket_path.exists():  # SSH can forward the socket of a Linux machine
         raise UnreachableError("no node to connect to", why=LINUX_ONLY, hint=USE_REMOTE, code="daemon.absent")
-    on_stale = _Stale() if tell_age else lambda seconds: None
+    on_stale = _StaleWarning() if tell_age else lambda seconds: None
     return Client(socket_path, node=node, token=token, on_stale=on_stale)
 
 
@@ -147,7 +147,7 @@ def require_linux(command: str) -> None:
         raise UsageError(f"cannot run `{command}` on this system", why=LINUX_ONLY, hint=USE_REMOTE)
 
 
-class _Stale:
+class _StaleWarning:
     """Warns, once per command, that the node has no quorum and its response is stale."""
 
     def __init__(self) -> None:

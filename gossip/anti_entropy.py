@@ -1,7 +1,7 @@
 """Push-pull anti-entropy: two nodes compare digests of their member states and exchange the states that differ.
 
-The initiator runs a `Conversation`, one request and one reply at a time; the responder is stateless. When both nodes
-agree, which is the usual case, the exchange is one RPC with a 16-byte hash. Only members that are in both nodes'
+The initiator runs a `PushPullInitiator`, one request and one reply at a time; the responder is stateless. When both
+nodes agree, which is the usual case, the exchange is one RPC with a 16-byte hash. Only members that are in both nodes'
 cluster state are compared or sent.
 
 Source: anti-entropy of "Epidemic Algorithms" (PODC'87) §1.3; push-pull of memberlist, which sends all states each time.
@@ -29,7 +29,7 @@ from gossip.messages import (
     Statement,
 )
 from gossip.presence import Presence
-from gossip.record import RecordBook
+from gossip.record import RecordStore
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
 
@@ -44,10 +44,10 @@ CONVERSATION_CALLS_MAX = 256
 """RPC limit per exchange, to stop a broken peer. A full sync of 10,000 members and their records needs fewer."""
 
 
-class Knowledge:
+class PushPullState:
     """The local gossip state of all members, including this node, as digests and `MemberFacts` for push-pull."""
 
-    def __init__(self, members: Members, records: RecordBook, presence: Presence) -> None:
+    def __init__(self, members: Members, records: RecordStore, presence: Presence) -> None:
         self._members = members
         self._records = records
         self._presence = presence
@@ -143,7 +143,7 @@ class Knowledge:
         return PageFacts(through, tuple(facts), tuple(wanted))
 
 
-class Conversation:
+class PushPullInitiator:
     """The initiator's side of a push-pull exchange. `request` is the next request to send, or None when finished.
 
     Args:
@@ -152,7 +152,7 @@ class Conversation:
     """
 
     def __init__(
-        self, knowledge: Knowledge, merge: Callable[[MemberFacts], None], *, wanted: tuple[NodeId, ...] = ()
+        self, knowledge: PushPullState, merge: Callable[[MemberFacts], None], *, wanted: tuple[NodeId, ...] = ()
     ) -> None:
         self._knowledge = knowledge
         self._merge = merge

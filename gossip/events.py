@@ -72,7 +72,7 @@ class OwnClaimContested:
 
 
 @dataclass(frozen=True, slots=True)
-class StoodStill:
+class LocalPause:
     """This node was paused for `seconds`: stopped, suspended, or starved of CPU."""
 
     seconds: float
@@ -92,7 +92,7 @@ GossipEvent = (
     | RecordChanged
     | HeardAt
     | OwnClaimContested
-    | StoodStill
+    | LocalPause
     | Lagged
 )
 

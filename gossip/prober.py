@@ -8,15 +8,15 @@ from itertools import islice
 
 from gossip.awareness import Awareness
 from gossip.events import Note
-from gossip.judgement import Judgement
 from gossip.members import Member, Members, MemberState
 from gossip.messages import Ack, Nack, Ping, PingRequest
 from gossip.outbox import Outbox, ProbeByStream
-from gossip.postman import Postman
+from gossip.packet_builder import PacketBuilder
 from gossip.probe import Probe, Verdict
 from gossip.profiles import CONFIRMATIONS, HELPERS, Profile
 from gossip.rounds import Rounds
 from gossip.routes import LINK, note_datagram_ack, note_datagram_loss
+from gossip.suspicion_handler import SuspicionHandler
 from mesh.names import NodeId
 
 HELPING = frozenset({MemberState.ALIVE})
@@ -45,8 +45,8 @@ class Prober:
         profile: Profile,
         members: Members,
         awareness: Awareness,
-        judgement: Judgement,
-        postman: Postman,
+        judgement: SuspicionHandler,
+        postman: PacketBuilder,
         outbox: Outbox,
         rng: random.Random,
         *,

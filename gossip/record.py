@@ -139,7 +139,7 @@ class HeldRecord:
     heard_at: float
 
 
-class RecordBook:
+class RecordStore:
     """Stores the newest record of every member, and versions, signs and rate-limits this node's own record.
 
     Args:

@@ -15,6 +15,7 @@ from math import inf
 import trio
 
 from gossip.datagrams import Datagrams, DatagramStatistics
+from gossip.encryption import CipherStatistics, DatagramCipher, KeyRing
 from gossip.events import GossipEvent, HeardAt, History, MemberAlive, Observation
 from gossip.link_packets import LINK_PACKET, gossip_transport, send_on_link
 from gossip.messages import GOSSIP, LinkPacket, PushPull, PushPullReply, StreamAnswer, StreamProbe, decode_packet
@@ -22,7 +23,6 @@ from gossip.outbox import Exchange, Output, ProbeByStream, Send
 from gossip.profiles import LAN, LINKED_UP_TO, Profile
 from gossip.record import NodeRecord
 from gossip.routes import LINK
-from gossip.seal import KeyRing, Seal, SealStatistics
 from gossip.swim import Swim
 from gossip.view import MemberView, SwimStatistics
 from gossip.watchers import Watchers
@@ -80,7 +80,7 @@ class GossipConfig:
 @dataclass(frozen=True, slots=True)
 class GossipStatistics:
     swim: SwimStatistics
-    seal: SealStatistics
+    seal: CipherStatistics
     datagrams: DatagramStatistics
     undecodable: int
     exchanges: int
@@ -89,7 +89,7 @@ class GossipStatistics:
     objections: int  # accusations that this node refuted
 
 
-class _ByTheWall:
+class _WallClockedSwim:
     """Passes the wall time to `Swim` before each tick, so that it detects a suspend before declaring members dead."""
 
     def __init__(self, swim: Swim, clock: Callable[[], int]) -> None:
@@ -148,14 +148,14 @@ class Gossip:
             silent_s=peers.straight_silent_s,
             transport_of=lambda node_id: gossip_transport(peers, node_id),
         )
-        self._seal = Seal(
+        self._seal = DatagramCipher(
             keyring,
             me=identity.node_id,
             boot_counter=boot_counter,
             boot_nonce=boot_nonce,
             is_member=self._swim.is_member,
         )
-        self._driver: Driver[Output] = Driver(_ByTheWall(self._swim, clock), self._perform, patient=True)
+        self._driver: Driver[Output] = Driver(_WallClockedSwim(self._swim, clock), self._perform, patient=True)
         self._history = History()
         self._watchers = Watchers()
         self._view: Mapping[NodeId, MemberView] | None = None

@@ -16,11 +16,10 @@ import random
 from collections.abc import Iterable, Mapping
 from math import inf
 
-from gossip.anti_entropy import Conversation, Knowledge
+from gossip.anti_entropy import PushPullInitiator, PushPullState
 from gossip.awareness import Awareness
 from gossip.dissemination import Dissemination, subject_of
 from gossip.events import Note, RecordChanged
-from gossip.judgement import Judgement
 from gossip.members import Applied, Members, MemberState, Verify
 from gossip.messages import (
     AWAY_MS_MAX,
@@ -40,14 +39,15 @@ from gossip.messages import (
     Suspect,
 )
 from gossip.outbox import Exchange, Outbox, Output
-from gossip.postman import Postman
+from gossip.packet_builder import PacketBuilder
 from gossip.presence import Presence
 from gossip.prober import HEARING, HELPING, LOST, Prober, SilentS
 from gossip.profiles import AWARENESS_MAX, LINKED_UP_TO, SUSPENDED_MS, Profile
-from gossip.record import NodeRecord, RecordBook, Sign
+from gossip.push_pull_queue import PushPullQueue
+from gossip.record import NodeRecord, RecordStore, Sign
 from gossip.routes import LINK, Routes, TransportOf
+from gossip.suspicion_handler import SuspicionHandler
 from gossip.view import MemberView, SwimStatistics, view_of
-from gossip.wishes import Wishes
 from mesh.names import NodeId
 
 
@@ -90,14 +90,16 @@ class Swim:
         self._awareness = Awareness(profile.awareness_start, AWARENESS_MAX)
         self._presence = Presence(me, boot_counter=boot_counter, address=address, sign=sign)
         self._dissemination = Dissemination()
-        self._judgement = Judgement(
+        self._judgement = SuspicionHandler(
             profile, self._members, self._presence, self._awareness, self._dissemination, self._outbox, now=now
         )
-        self._records = RecordBook(
+        self._records = RecordStore(
             me, boot_nonce, boot_counter=boot_counter, slow_facts_s=profile.slow_facts_s, sign=sign, verify=verify
         )
         routes = Routes(address, transport_of)
-        self._postman = Postman(self._members, self._presence, self._records, self._dissemination, self._outbox, routes)
+        self._postman = PacketBuilder(
+            self._members, self._presence, self._records, self._dissemination, self._outbox, routes
+        )
         self._prober = Prober(
             profile,
             self._members,
@@ -109,8 +111,8 @@ class Swim:
             silent_s=silent_s,
             now=now,
         )
-        self._knowledge = Knowledge(self._members, self._records, self._presence)
-        self._wishes = Wishes()
+        self._knowledge = PushPullState(self._members, self._records, self._presence)
+        self._wishes = PushPullQueue()
         self._started = now
         self._lags = 0
         self._runs = False
@@ -278,15 +280,15 @@ class Swim:
         self._advance(now)
         self._prober.send_failed(now, to)
 
-    def begin_exchange(self, now: float, exchange: Exchange) -> Conversation:
+    def begin_exchange(self, now: float, exchange: Exchange) -> PushPullInitiator:
         """Start a push-pull with `exchange.peer`, and return the initiator's state. The caller sends its requests."""
         self._advance(now)
         fetch = bool(exchange.wanted)
-        return Conversation(
+        return PushPullInitiator(
             self._knowledge, lambda facts: self._merge(self._now, facts, news=fetch), wanted=exchange.wanted
         )
 
-    def receive_reply(self, now: float, conversation: Conversation, reply: PushPullReply) -> None:
+    def receive_reply(self, now: float, conversation: PushPullInitiator, reply: PushPullReply) -> None:
         """Process the peer's reply to the current push-pull request.
 
         Raises:

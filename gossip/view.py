@@ -6,7 +6,7 @@ from math import inf
 
 from gossip.members import STATE_OF, Member, Members, MemberState
 from gossip.presence import Presence
-from gossip.record import NodeRecord, RecordBook
+from gossip.record import NodeRecord, RecordStore
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
@@ -37,7 +37,7 @@ class SwimStatistics:
     pages_full: int  # push-pull messages that reached the size limit
 
 
-def view_of(members: Members, records: RecordBook, presence: Presence, *, started: float) -> dict[NodeId, MemberView]:
+def view_of(members: Members, records: RecordStore, presence: Presence, *, started: float) -> dict[NodeId, MemberView]:
     """Return a snapshot of all members, including this node, sorted by id."""
     body = presence.claim.body
     mine = records.get(members.me)
@@ -55,7 +55,7 @@ def view_of(members: Members, records: RecordBook, presence: Presence, *, starte
     return dict(sorted(views.items()))
 
 
-def _view(member: Member, records: RecordBook) -> MemberView:
+def _view(member: Member, records: RecordStore) -> MemberView:
     held = records.get(member.node_id)
     heard_at = -inf if held is None else held.heard_at
     if held is not None and member.record_told == records.version(member.node_id):

@@ -40,14 +40,14 @@ class Kind:
 
 def taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
     """Generate the encoder that converts a message of this class to `[kind, version, fields]`."""
-    source = _Taking(kinds)
+    source = _EncoderSource(kinds)
     kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
     source.line(f"return [{kind}, {version}, {source.fields(cls, 'record')}]")
     return source.function("record")
 
 
 def _fields_taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
-    source = _Taking(kinds)
+    source = _EncoderSource(kinds)
     source.line(f"return {source.fields(cls, 'record')}")
     return source.function("record")
 
@@ -60,7 +60,7 @@ def maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
         kinds: The registry entries of this class and of the messages that may be nested in it.
         other: The fallback decoder, for another class or another version than the current one.
     """
-    source = _Making(kinds, other)
+    source = _DecoderSource(kinds, other)
     kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
     with source.refusing(cls):
         source.line("[kind, version, fields] = raw")
@@ -71,7 +71,7 @@ def maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
 
 
 def _fields_maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Convert:
-    source = _Making(kinds, other)
+    source = _DecoderSource(kinds, other)
     with source.refusing(cls):
         source.line(f"return {source.record(cls, 'raw')}")
     return source.function("raw")
@@ -123,7 +123,7 @@ class _Source:
         self.inside.pop()
 
 
-class _Taking(_Source):
+class _EncoderSource(_Source):
     """Generates an encoder's source: expressions that convert each value to its wire form."""
 
     def __init__(self, kinds: Mapping[type, Kind]) -> None:
@@ -156,7 +156,7 @@ class _Taking(_Source):
         return f"float({value})" if hint is float else value
 
 
-class _Making(_Source):
+class _DecoderSource(_Source):
     """Generates a decoder's source: statements that validate each raw value, and an expression for the decoded one."""
 
     def __init__(self, kinds: Mapping[type, Kind], other: Convert) -> None:

@@ -41,7 +41,7 @@ def frozen(cls: type[T]) -> type[T]:
     if "__weakref__" in vars(made):
         # Early Python 3.11 releases leave this attribute (gh-102069), which keeps the original class alive.
         delattr(made, "__weakref__")
-    write = _Unwritten if _is_lazy else _written
+    write = _LazyMethod if _is_lazy else _written
     functions = _SHARED | {name: write(made, name) for name in ("__init__", "__eq__", "__hash__")}
     for name, function in functions.items():
         if name not in vars(cls):
@@ -49,7 +49,7 @@ def frozen(cls: type[T]) -> type[T]:
     return made
 
 
-class _Unwritten:
+class _LazyMethod:
     """A descriptor that generates a dataclass method on first access and replaces itself with that method."""
 
     __slots__ = ("_cls", "_name")

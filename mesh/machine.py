@@ -31,7 +31,7 @@ def on_beat(due: float) -> float:
 
 
 class Machine(Protocol[OutputT_co]):
-    """An I/O-free state machine that `mesh.loop.driver.drive` or the simulator runs. Times are monotonic seconds."""
+    """An I/O-free state machine that `mesh.loop.driver` or the simulator runs. Times are monotonic seconds."""
 
     def tick(self, now: float) -> None:
         """Advance the time and fire every timer that is due. Calling this early or twice is harmless."""

@@ -17,7 +17,7 @@ from query.prepared import Execution, Prepared, Row
 from query.types import Value
 
 
-class Standing(Enum):
+class TransactionStatus(Enum):
     """A session's transaction status. The values are the letters of ReadyForQuery."""
 
     IDLE = "I"
@@ -45,7 +45,7 @@ class Session(Protocol):
     """One client's SQL session. One task uses it at a time, but any task may call `cancel`."""
 
     @property
-    def standing(self) -> Standing: ...
+    def standing(self) -> TransactionStatus: ...
 
     @property
     def settings(self) -> Settings: ...

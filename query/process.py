@@ -23,15 +23,15 @@ from pathlib import Path
 import trio
 
 from mesh.errors import ProtocolError
-from mesh.loop.allocator import Tidier, memory_in_use
+from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from mesh.loop.clock import run
 from mesh.loop.sleep import Sleep
 from mesh.security.key_file import in_memory
 from query.access import Access
+from query.channel.endpoint import NodeChannel
 from query.channel.holder_routes import HolderRoutes
 from query.channel.lease import Lease
 from query.channel.lifeline import die_with
-from query.channel.line import Line
 from query.channel.messages import AboutLocks, Answer, Awake, Begin, Failure, InstanceUrl, Message, Ping, SetTracing
 from query.channel.node_access import NodeAccess, access_by
 from query.channel.statement_counts import StatementCounts
@@ -39,9 +39,9 @@ from query.locking.tunnels import TunnelEnds
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession, PgServer, Tls
 from query.session.accounts import NodeAccounts
-from query.worker.asking import Worker
-from query.worker.executing import work
-from query.worker.forking import ForkServer
+from query.worker.client import Worker
+from query.worker.fork_server import ForkServer
+from query.worker.server import work
 
 FIRST_TO_GO = "500"
 """For the kernel, when memory is short: rather this process than the daemon, whose number is 0."""
@@ -51,7 +51,7 @@ SWITCH_S = 0.0001
 LOOKS = 1000, 4, 3000
 """How often Python looks for objects that only hold each other. To look through all of them keeps everybody waiting for
 10 ms and more, and a statement's tree of a million parts had it do so again and again. It is done between statements
-(`Tidier`), and in their midst for a memory's sake alone."""
+(`HeapTrimmer`), and in their midst for a memory's sake alone."""
 
 DRAIN_S = 2.0
 """For statements that are under way when the node stops."""
@@ -91,7 +91,7 @@ async def _serve(
     forks: ForkServer,
     sessions_of: SessionsOf,
 ) -> None:
-    line = Line(channel)
+    line = NodeChannel(channel)
     async with aclosing(line.heard()) as heard:  # else the line has not done with this message for a moment
         begin = await anext(heard)
     if not isinstance(begin, Begin):
@@ -129,7 +129,7 @@ def _tls(pem: str) -> Tls:
     return Tls(context)
 
 
-def _tracing_switch(line: Line, server: PgServer, nursery: trio.Nursery) -> Callable[[bool], None]:
+def _tracing_switch(line: NodeChannel, server: PgServer, nursery: trio.Nursery) -> Callable[[bool], None]:
     queue = None
 
     def switch(is_on: bool) -> None:
@@ -145,9 +145,9 @@ def _tracing_switch(line: Line, server: PgServer, nursery: trio.Nursery) -> Call
 
 
 async def _hear(
-    line: Line, access: NodeAccess, server: PgServer, ends: TunnelEnds, switch_tracing: Callable[[bool], None]
+    line: NodeChannel, access: NodeAccess, server: PgServer, ends: TunnelEnds, switch_tracing: Callable[[bool], None]
 ) -> None:
-    tidier, looked_at = Tidier(memory_in_use), trio.current_time()
+    tidier, looked_at = HeapTrimmer(memory_in_use), trio.current_time()
     told = 0
 
     def take(message: Message) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 import trio
 
 from mesh.errors import ExhaustedError, MissingError, UsageError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
@@ -35,7 +35,9 @@ ARGUMENTS_MAX, ARGUMENTS_BYTES_MAX = 256, 32 * 1024
 LOOK_EVERY_S = 0.1
 PIECE_BYTES_MAX = 64 * 1024
 
-APP_EXEC = Method("app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Lane.BULK, Shape.STREAM, for_guests=True)
+APP_EXEC = Method(
+    "app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Priority.BULK, Shape.STREAM, for_guests=True
+)
 EXEC_TUNNEL = "app.exec-session"
 
 

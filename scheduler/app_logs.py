@@ -16,7 +16,7 @@ import trio
 from consensus.ledger.ledger_state import LedgerState
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, UsageError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
@@ -50,7 +50,9 @@ QUEUE_PIECES_MAX = 4
 END_OF_TAIL = LogLines("", (), False)
 """Sent to a follower between the existing lines and the new ones. Nodes below feature level 14 do not send it."""
 
-APP_LOGS = Method("app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Lane.BULK, Shape.STREAM, for_guests=True)
+APP_LOGS = Method(
+    "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, Shape.STREAM, for_guests=True
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from gossip.view import MemberView
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.planning.model import Plan
-from scheduler.planning.planner import Reign
+from scheduler.planning.planner import TermPlanner
 
 PROPOSE_S = 5.0
 AGAIN_S = 0.5
@@ -60,7 +60,7 @@ class SchedulerLeader:
         await while_leading(self._ledger, self._wait, self._lead)
 
     async def _lead(self, term: Term) -> None:
-        planner = Reign(self._rebalance_after_s)
+        planner = TermPlanner(self._rebalance_after_s)
         while term.is_current():
             now = trio.current_time()
             plan = planner.plan(now, term.number, self._ledger.state, self._sights(), self._now_ms())

@@ -1,8 +1,8 @@
 """The file store: any node accepts an upload, encrypts it and stores three copies, and any node can read it.
 
-`storage.objects.service.Files` is the entry point. `storage.replication.replicator.Copies` replicates and fetches
-chunks, `storage.index.index_tables.IndexTables` is the Raft-replicated object index, and
-`storage.maintenance.repair.Upkeep` restores missing copies. The package does not depend on the daemon.
+`storage.objects.service.Files` is the entry point. `storage.replication.replicator.ChunkReplicator` replicates and
+fetches chunks, `storage.index.index_tables.IndexTables` is the Raft-replicated object index, and
+`storage.maintenance.repair.RepairWorker` restores missing copies. The package does not depend on the daemon.
 
 Folders:
     chunks/       Chunk encryption and the chunk store on local disk

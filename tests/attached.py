@@ -1,4 +1,4 @@
-"""Attaches instances to a store without a mesh (`query.store.alone`), for tests."""
+"""Attaches instances to a store without a mesh (`query.store.standalone`), for tests."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from query.store.catalog import OWNER
 from query.store.entries import SQL, Reserve
 
 if TYPE_CHECKING:
-    from query.store.alone import Alone
+    from query.store.standalone import StandaloneStore
 
 
-def attach(alone: Alone, name: str, url: str, size: int = 0) -> Instance:
+def attach(alone: StandaloneStore, name: str, url: str, size: int = 0) -> Instance:
     """Attach a holder of this size in bytes, or a database if the size is 0. The login is not checked."""
     address = parse_url(url)
     oid = int(alone.apply(SQL.encode(Reserve(0, 1))).split()[0])
@@ -28,7 +28,7 @@ def attach(alone: Alone, name: str, url: str, size: int = 0) -> Instance:
     return instance
 
 
-def detach(alone: Alone, name: str, *, only_mark: bool = False) -> None:
+def detach(alone: StandaloneStore, name: str, *, only_mark: bool = False) -> None:
     """Remove an instance, or only mark it as detaching."""
     with closing(alone.connect()) as connection:
         [(entry, instance)] = [found for found in read_versions(connection) if found[1].name == name]

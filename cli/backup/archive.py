@@ -85,7 +85,7 @@ class Reader:
 
     def __init__(self, source: BinaryIO, passphrase: Callable[[], str]) -> None:
         self._decryptor = Decryptor(source, passphrase)
-        self._content = io.BufferedReader(Pieces(self._decryptor.frames()))
+        self._content = io.BufferedReader(IteratorReader(self._decryptor.frames()))
         self._advance()
         self.manifest = self._take_json(MANIFEST)
         self.summary: Json = {}
@@ -99,7 +99,7 @@ class Reader:
     def entries(self) -> Iterator[Entry]:
         while self._kind == ENTRY:
             found, pieces = self._take_json(ENTRY), self._body()
-            yield Entry(found["section"], found["kind"], found["header"], io.BufferedReader(Pieces(pieces)))
+            yield Entry(found["section"], found["kind"], found["header"], io.BufferedReader(IteratorReader(pieces)))
             for _ in pieces:
                 pass
         self.summary = self._take_json(SUMMARY)
@@ -129,7 +129,7 @@ class Reader:
             raise damaged(f"a record has {self._length} bytes, and the limit is {RECORD_BYTES_MAX}")
 
 
-class Pieces(io.RawIOBase):
+class IteratorReader(io.RawIOBase):
     """An iterator of bytes as a file."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:

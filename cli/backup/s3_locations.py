@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from cli import output
 from cli.backup import catalog
-from cli.backup.archive import Pieces
+from cli.backup.archive import IteratorReader
 from cli.backup.locations import S3, Location, Write
 from cli.options import home_of, read_text
 from cli.providers import prompts
@@ -124,7 +124,7 @@ class Object:
             raise MissingError(
                 f"{self.name} does not exist", hint="for the newest archive under a prefix, end it with /"
             )
-        yield io.BufferedReader(Pieces(self.bucket.read(self.key, version)))
+        yield io.BufferedReader(IteratorReader(self.bucket.read(self.key, version)))
 
 
 def resolve(options: argparse.Namespace, *, writing: bool, is_prefix: bool = False) -> tuple[Prefix, str]:

@@ -26,7 +26,7 @@ from pathlib import Path
 
 import apsw
 
-from consensus.fsm.sealed_sqlite import connect, damaged, sync, told
+from consensus.fsm.encrypted_sqlite import connect, damaged, sync, told
 from consensus.fsm.state_head import Head, read_head
 from consensus.log.disk import AFTER_A_FAILURE, FORGOTTEN, Disk, NoSpace
 from mesh.dataclass import dataclass
@@ -70,14 +70,14 @@ NO_MARK = Mark(True, 0, 0)
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class CheckpointResult:
     """The result of a checkpoint: the state that is guaranteed to survive a power loss."""
 
     head: Head
     is_copied: bool  # the file has it all; else the WAL is needed too, because a reader holds an older snapshot
 
 
-def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
+def settle(disk: Disk, path: Path, key: bytes) -> CheckpointResult | None:
     """Checkpoint the file, making its current state durable. Run it in a thread, because it syncs; writers continue.
 
     Args:
@@ -89,7 +89,7 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
         The state that is now durable, or None if there was no progress because the writer never paused.
 
     Raises:
-        DamagedError, DiskError, NoSpace: See `consensus.fsm.sealed_sqlite.failure`.
+        DamagedError, DiskError, NoSpace: See `consensus.fsm.encrypted_sqlite.failure`.
     """
     with (
         told(str(path)),
@@ -103,7 +103,7 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
         head, frames, copied = begun
         mark = _read_mark(disk, path)
         if mark.is_finished and mark.changes == head.changes:
-            return Settled(head, is_copied=True)
+            return CheckpointResult(head, is_copied=True)
         if copied < frames:
             sync(str(path.with_name(path.name + LOG)))
             disk.sync_folder()  # the WAL may have just been created
@@ -111,14 +111,14 @@ def settle(disk: Disk, path: Path, key: bytes) -> Settled | None:
             _write_mark(disk, path, mark)
             _, copied = _log_of(worker, apsw.SQLITE_CHECKPOINT_PASSIVE)
             if copied < frames:
-                return Settled(head, is_copied=False)
+                return CheckpointResult(head, is_copied=False)
         sync(str(path))
         try:
             _write_mark(disk, path, Mark(True, mark.number + 1, head.changes))
         except NoSpace as error:  # slots are preallocated; without the marker the WAL must not be reset
             raise DiskError(f"cannot record the checkpoint of {path}", why=str(error), hint=AFTER_A_FAILURE) from error
         _forget_log(path)
-        return Settled(head, is_copied=True)
+        return CheckpointResult(head, is_copied=True)
 
 
 def _forget_log(path: Path) -> None:

@@ -10,7 +10,7 @@ from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context
 
 
-class _TakenBack(Exception):
+class _Rollback(Exception):
     """Raised into a batch to roll it back."""
 
 
@@ -74,5 +74,5 @@ class LongEntry:
             self._batch.__exit__(None, None, None)
             return True
         self._steps.close()
-        self._batch.__exit__(_TakenBack, _TakenBack(), None)
+        self._batch.__exit__(_Rollback, _Rollback(), None)
         return False

@@ -17,7 +17,7 @@ class PartTables(Protocol):
 
 
 @runtime_checkable
-class PatientTables(PartTables, Protocol):
+class IncrementalTables(PartTables, Protocol):
     """A `PartTables` that can apply long-running entries in steps."""
 
     def takes_long(self, payload: bytes) -> bool:

@@ -10,7 +10,7 @@ snapshot holds only a marker for it. The file's position can differ from the sna
   that it has already applied. Index and term identify an entry, so a file from another history is detected. The file is
   not exposed to readers until replay has caught up.
 - It may be behind, if the snapshot came from a peer or the file was damaged. Applying then pauses until a copy is
-  fetched (`consensus.fsm.part_copies`). The log and this node's votes are unaffected.
+  fetched (`consensus.fsm.state_transfer`). The log and this node's votes are unaffected.
 - It is never behind a local snapshot, because it is checkpointed before the snapshot is saved and the log compacted.
 """
 
@@ -25,7 +25,7 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import DamagedError
 
 CHECK = b""
-"""A no-op entry at which all nodes compute a digest of a state file (see `consensus.fsm.part_checks`)."""
+"""A no-op entry at which all nodes compute a digest of a state file (see `consensus.fsm.consistency_checks`)."""
 
 
 class Part(Protocol):
@@ -138,7 +138,7 @@ class StoredPart(Part, Protocol):
 
 
 @runtime_checkable
-class MovedPart(Protocol):
+class MigratedPart(Protocol):
     """A file-backed sub-state-machine that older versions stored whole in their snapshots."""
 
     def move_in(self, payload: bytes, at: int) -> bytes:
@@ -164,7 +164,7 @@ class GaplessPart(Protocol):
         """
 
 
-class RestingPart(StoredPart, Protocol):
+class ClosablePart(StoredPart, Protocol):
     """A file-backed sub-state-machine that can close its file while its Raft group is idle."""
 
     def rest(self) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Generic, TypeVar
 
 from consensus.fsm.deferred_commits import DeferredCommits
 from consensus.fsm.long_entry import LongEntry
-from consensus.fsm.part_tables import GaplessTables, PartTables, PatientTables
+from consensus.fsm.part_tables import GaplessTables, IncrementalTables, PartTables
 from consensus.fsm.parts import CHECK, ReceivedPart
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_copies import ReceivedCopy, StateCopy, StateView
@@ -122,7 +122,7 @@ class SqlitePart(Generic[TablesT]):
         self._answers = 0  # results recorded, counted for periodic pruning
         self._wanted: tuple[int, int] | None = None
         made: object = self._tables
-        self._patient = made if isinstance(made, PatientTables) else None
+        self._patient = made if isinstance(made, IncrementalTables) else None
         self._long: LongEntry | None = None
         self._awaited = 0  # the next entry in the file that replay has yet to reach; 0 if none
         with self._minding():
@@ -138,10 +138,10 @@ class SqlitePart(Generic[TablesT]):
         Raises:
             DamagedError: `damaged.state`.
         """
-        return _Minding(self, self._tables)
+        return _DamageGuard(self, self._tables)
 
     def _minding(self) -> AbstractContextManager[None]:
-        return _Minding(self, None)
+        return _DamageGuard(self, None)
 
     def check_damage(self) -> None:
         """Raise the recorded error if the file was found to be damaged."""
@@ -409,7 +409,7 @@ class SqlitePart(Generic[TablesT]):
         self._state.rest()
 
 
-class _Minding(Generic[GivenT]):
+class _DamageGuard(Generic[GivenT]):
     """A context that discards the state file on DamagedError. It is a class for speed: requests enter it often."""
 
     __slots__ = ("_given", "_part")

@@ -21,9 +21,9 @@ from pathlib import Path
 
 import apsw
 
+from consensus.fsm.background_commit import BackgroundCommit
 from consensus.fsm.checkpoint import LOG, LOG_INDEX, open_checked, settle, shorten_log
-from consensus.fsm.commit_aside import CommitAside
-from consensus.fsm.sealed_sqlite import connect, copy_into, failure, sync, told
+from consensus.fsm.encrypted_sqlite import connect, copy_into, failure, sync, told
 from consensus.fsm.state_copies import COPY, ReceivedCopy, StateView
 from consensus.fsm.state_files import file_name, newest, remove_all_but
 from consensus.fsm.state_head import Head, Tables, bring_up_to_date, create_tables, read_head, write_head
@@ -74,7 +74,7 @@ class SqliteState:
         self._is_changing = False
         self._doom: BaseException | None = None  # an error from a nested batch, which aborts the outer one
         self._before = 0, 0, b""  # `applied`, `term` and `note` at the start of the transaction
-        self._aside: CommitAside | None = None  # the current batch's background commit
+        self._aside: BackgroundCommit | None = None  # the current batch's background commit
         self._is_deferred = False  # batches have ended, and their transaction is still open
         self._loss: Exception | None = None  # deferred batches were lost after their results were returned
         self.may_defer: Callable[[], bool] = lambda: False
@@ -210,10 +210,10 @@ class SqliteState:
         self._changes += 1
         self._is_changing = self._is_deferred = False
 
-    def commit_aside(self) -> CommitAside:
+    def commit_aside(self) -> BackgroundCommit:
         """Start the commit in a thread, as the last step of a `batch`, whose exit reports errors. Reads wait for it."""
         if self._aside is None:
-            self._aside = CommitAside(self._write_last())
+            self._aside = BackgroundCommit(self._write_last())
         return self._aside
 
     def _write_last(self) -> apsw.Connection:

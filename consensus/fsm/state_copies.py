@@ -19,7 +19,7 @@ from typing import Any
 
 import msgpack
 
-from consensus.fsm.sealed_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, told
+from consensus.fsm.encrypted_sqlite import KEY_BYTES, OLD_CIPHER, connect, copy_into, damaged, told
 from consensus.fsm.state_head import HEAD_TABLE, Head, Tables, read_head
 from consensus.log.disk import Disk
 from mesh.dataclass import dataclass

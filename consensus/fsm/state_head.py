@@ -10,7 +10,7 @@ from dataclasses import field
 
 import apsw
 
-from consensus.fsm.sealed_sqlite import damaged
+from consensus.fsm.encrypted_sqlite import damaged
 from mesh.dataclass import dataclass
 from mesh.errors import UpgradeNeeded
 

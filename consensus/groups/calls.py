@@ -38,7 +38,7 @@ BULK = Method("group.bulk", *_SHAPE, Lane.BULK, Shape.UNARY, early=True, answers
 
 
 class GroupCalls:
-    """The RPC client and server of one Raft group; implements `Asking` and `Answering`.
+    """The RPC client and server of one Raft group; implements `RpcCaller` and `RpcRegistry`.
 
     Args:
         number: The group number.
@@ -96,7 +96,7 @@ class GroupCalls:
         return GroupAnswer(self._epoch(), method.codec.encode(told))
 
 
-class Switchboard:
+class GroupRouter:
     """Routes incoming RPCs to the Raft group named in their envelope.
 
     Args:

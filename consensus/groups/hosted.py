@@ -7,20 +7,20 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from consensus.fsm.part_copies import PartCopies
+from consensus.fsm.state_transfer import StateTransfers
 from consensus.groups.calls import GroupCalls
 from consensus.groups.directory import GroupRecord
 from consensus.groups.placement import wished_voters
+from consensus.groups.reconciler import TOKEN, MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
-from consensus.groups.steward import TOKEN, Steward
 from consensus.ledger.boot import fenced_error
 from consensus.ledger.ledger import OWN_WRITE_S, RETRY_S, Ledger
 from consensus.ledger.ledger_entries import Entry
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
 from consensus.proposals.proposals import Proposals
 from consensus.proposals.read_indexes import ReadIndexes
-from consensus.replica.group_effects import Fenced, GroupOutput, Mode, Settled
-from consensus.replica.host import Seat
+from consensus.replica.group_effects import Fenced, GroupOutput, Mode, ProposalOutcome
+from consensus.replica.host import GroupRegistration
 from mesh.link.mux_events import ANSWERING_S
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -57,7 +57,7 @@ class HostedGroup:
     ) -> None:
         self.slot, self.number = record.slot, record.number
         self.group, self.state, self.part = group, group.state, group.state.part
-        self.steward = Steward(record.slot, group)
+        self.steward = MembershipReconciler(record.slot, group)
         self.calls = calls = GroupCalls(record.number, peers, lambda: group.epoch)
         self._me, self._ledger, self._peers, self._changed = group.mark.node_id, ledger, peers, changed
         self._moved: trio.Event | None = None  # exists while a task waits for a change
@@ -65,7 +65,7 @@ class HostedGroup:
         self._seen_applied = -1
         self.part.on_damage = ledger.end_with
         parts = {self.part.name: self.part}
-        self.copies = PartCopies(
+        self.copies = StateTransfers(
             parts, calls, calls, sources=self._anybody, epoch=lambda: group.epoch, complete=self._resume
         )
         self._proposals = Proposals(
@@ -82,7 +82,7 @@ class HostedGroup:
         )
         self._reads = ReadIndexes(group, calls, calls, sources=self._voters, wake=self.wake)
         told = self._take_output, self._settle, self._reads.tell_lease
-        ledger.host.add(Seat(record.number, group, *told, self._sources_of_copies, self.copies.settle))
+        ledger.host.add(GroupRegistration(record.number, group, *told, self._sources_of_copies, self.copies.settle))
 
     async def run(self) -> None:
         """Run the group's background tasks until cancelled. Raises as `Ledger.run`."""
@@ -171,7 +171,7 @@ class HostedGroup:
         self.group.resume(trio.current_time())
         self.wake()
 
-    def _settle(self, ends: Sequence[Settled]) -> None:
+    def _settle(self, ends: Sequence[ProposalOutcome]) -> None:
         self._proposals.settle([end for end in ends if end.token != TOKEN])
 
     def _take_output(self, output: GroupOutput) -> None:

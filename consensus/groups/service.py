@@ -15,14 +15,14 @@ from operator import itemgetter
 
 import trio
 
-from consensus.fsm.parts import RestingPart
-from consensus.groups.calls import GroupCalls, Switchboard
+from consensus.fsm.parts import ClosablePart
+from consensus.groups.calls import GroupCalls, GroupRouter
 from consensus.groups.directory import FoundGroup, GroupRecord, for_directory
 from consensus.groups.hosted import ROUSE_EVERY_S, HostedGroup
 from consensus.groups.liveness import LIVENESS, Liveness, Notice
+from consensus.groups.reconciler import seals_of
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
-from consensus.groups.steward import seals_of
 from consensus.ledger.boot import fenced_error
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
@@ -75,7 +75,7 @@ class Groups:
         peers: Peers,
         server: RpcServer,
         *,
-        open_part: Callable[[GroupRecord], RestingPart],
+        open_part: Callable[[GroupRecord], ClosablePart],
         config: GroupConfig,
         rng: random.Random,
         wall_ms: Callable[[], int],
@@ -86,7 +86,7 @@ class Groups:
         self.hosted: Mapping[int, HostedGroup] = self._hosted
         """The open groups, by slot. A newly created group appears here after a short delay."""
         self._by_number: dict[int, HostedGroup] = {}
-        self._parts: dict[int, RestingPart] = {}
+        self._parts: dict[int, ClosablePart] = {}
         self._unopened: dict[int, Recovered] = {}  # by number, while the disk has no room to open them
         self._liveness = Liveness(me.node_id, config.stall_s)
         self._sleep = Sleep(patient=True)
@@ -97,7 +97,7 @@ class Groups:
         self._news = trio.Event()
         self._is_named = False
         server.register(NOTICE, self._take_notice)
-        Switchboard(server, self._calls_of)
+        GroupRouter(server, self._calls_of)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Open the known groups, report as started, and run until cancelled. Raises as `Ledger.run`."""

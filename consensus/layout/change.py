@@ -9,8 +9,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
-from consensus.layout.exchange import ALL, NO_ZONE, Bits, Exchange, Taker
-from consensus.layout.shares import Room, shares
+from consensus.layout.exchange import ALL, NO_ZONE, Bits, Exchange, NodeTarget
+from consensus.layout.shares import ShareBounds, shares
 from consensus.layout.table import PARTITIONS, Layout, Place
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -40,7 +40,7 @@ class Holder:
 
 
 @dataclass(frozen=True, slots=True)
-class _Standing:
+class _CurrentPlacement:
     """The previous partition table, restricted to the current members.
 
     Args:
@@ -98,9 +98,9 @@ def zone_limit(members: Sequence[Holder], copies: int) -> int:
     return copies
 
 
-def _standing(previous: Layout | None, members: Sequence[Holder]) -> _Standing:
+def _standing(previous: Layout | None, members: Sequence[Holder]) -> _CurrentPlacement:
     if previous is None:
-        return _Standing([()] * PARTITIONS, 0, [()] * PARTITIONS)
+        return _CurrentPlacement([()] * PARTITIONS, 0, [()] * PARTITIONS)
     index = {member.node_id: place for place, member in enumerate(members)}
     now = [index.get(node) for node in previous.nodes]
     rows, known, moving = [], [], 0
@@ -113,14 +113,14 @@ def _standing(previous: Layout | None, members: Sequence[Holder]) -> _Standing:
         else:
             rows.append(holders or heirs)
         known.append(tuple(sorted({*holders, *heirs})))
-    return _Standing(rows, moving, known)
+    return _CurrentPlacement(rows, moving, known)
 
 
 def _living(now: Sequence[int | None], indexes: Row) -> Row:
     return tuple(sorted(index for old in indexes if (index := now[old]) is not None))
 
 
-def _balanced(standing: _Standing, members: Sequence[Holder], copies: int) -> list[Row]:
+def _balanced(standing: _CurrentPlacement, members: Sequence[Holder], copies: int) -> list[Row]:
     """Return the nodes that should hold each partition."""
     free = ALL & ~standing.moving
     limit = zone_limit(members, copies)
@@ -132,7 +132,7 @@ def _balanced(standing: _Standing, members: Sequence[Holder], copies: int) -> li
         return rows
     zones = {zone: number for number, zone in enumerate(sorted({member.zone for member in members}))}
     takers = [
-        Taker(zones[member.zone], member.takes and member.weight > 0, share)
+        NodeTarget(zones[member.zone], member.takes and member.weight > 0, share)
         for member, share in zip(members, wanted, strict=True)
     ]
     gaps = [
@@ -144,7 +144,7 @@ def _balanced(standing: _Standing, members: Sequence[Holder], copies: int) -> li
         for missing in range(copies)
     ]
     exchange = Exchange(
-        [*takers, *[Taker(NO_ZONE, False, 0)] * copies],
+        [*takers, *[NodeTarget(NO_ZONE, False, 0)] * copies],
         [*_bits(rows, len(members), free), *gaps],
         [*_bits(standing.known, len(members), free), *[0] * copies],
         limit,
@@ -163,7 +163,7 @@ def _shares(
     for member, moving, staying in zip(members, bound, held, strict=True):
         least, has = moving.bit_count(), staying.bit_count()
         most = free if member.takes else has
-        rooms.append(Room(member.zone, member.weight, least + has, least, least + most * (member.weight > 0)))
+        rooms.append(ShareBounds(member.zone, member.weight, least + has, least, least + most * (member.weight > 0)))
         zone_most[member.zone] += least
     total = copies * free + sum(room.least for room in rooms)
     return [share - room.least for share, room in zip(shares(rooms, zone_most, total), rooms, strict=True)]
@@ -182,7 +182,7 @@ def _is_whole(rows: Sequence[Row], members: Sequence[Holder], copies: int) -> bo
 
 
 def _thinned(
-    standing: _Standing,
+    standing: _CurrentPlacement,
     members: Sequence[Holder],
     held: Sequence[Bits],
     wanted: Sequence[int],
@@ -225,7 +225,7 @@ def _bits(rows: Sequence[Row], nodes: int, among: Bits) -> list[Bits]:
     return [bits & among for bits in held]
 
 
-def _rows(standing: _Standing, held: Sequence[Bits]) -> list[Row]:
+def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
     """Convert per-node bit sets into each partition's holders, leaving moving partitions unchanged."""
     rows: list[list[int]] = [[] for _ in range(PARTITIONS)]
     for node, bits in enumerate(held):

@@ -28,7 +28,7 @@ CHAINS_MAX = PARTITIONS
 
 
 @dataclass(frozen=True, slots=True)
-class Taker:
+class NodeTarget:
     """A node's constraints and target share during rebalancing.
 
     Args:
@@ -52,7 +52,9 @@ class Exchange:
         zone_limit: How many copies of one partition a zone may hold.
     """
 
-    def __init__(self, takers: Sequence[Taker], held: Sequence[Bits], was: Sequence[Bits], zone_limit: int) -> None:
+    def __init__(
+        self, takers: Sequence[NodeTarget], held: Sequence[Bits], was: Sequence[Bits], zone_limit: int
+    ) -> None:
         self.held = list(held)
         self._takers = takers
         self._was = was

@@ -20,7 +20,7 @@ FINE = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class ShareBounds:
     """A node's weight and its bounds on the number of partitions that it holds.
 
     Args:
@@ -37,7 +37,7 @@ class Room:
     most: int
 
 
-def shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
+def shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
     """Return how many partitions each node should hold, within one of its exact share.
 
     Rounding favours nodes that already hold the larger number, so that no partition moves just because of rounding.
@@ -63,14 +63,14 @@ def shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> t
     return tuple(whole)
 
 
-def exact_shares(rooms: Sequence[Room], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
+def exact_shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
     """Return each node's share before rounding, in units of 1/`FINE` of a partition. Args as for `shares`."""
     weights = sum(room.weight for room in rooms) or 1
-    zones: dict[str, list[Room]] = {zone: [] for zone in zone_most}
+    zones: dict[str, list[ShareBounds]] = {zone: [] for zone in zone_most}
     for room in rooms:
         zones[room.zone].append(room)
 
-    def share(room: Room, level: int) -> int:
+    def share(room: ShareBounds, level: int) -> int:
         return max(room.least * FINE, min(room.most * FINE, room.weight * level // weights))
 
     def in_zone(zone: str, level: int) -> int:

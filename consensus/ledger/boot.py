@@ -134,7 +134,7 @@ def peer_facts(machine: StateMachine) -> PeerFacts:
     return fact_of
 
 
-class Doubt:
+class CloneGuard:
     """Keeps this node out of Raft while its state directory is suspected to be a copy.
 
     A copy lacks its original's later votes and entries, so it only pulls the log. This ends when the mesh makes it

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import trio
 
 from consensus.layout.duty import MOVED_AFTER_S
-from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Plan, Seen
+from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, MemberObservation, Plan
 from consensus.ledger.leadership import Term, while_leading
 from consensus.ledger.ledger import MAJORITY_LOST, Ledger
 from consensus.ledger.ledger_entries import Entry, OpenEpoch
@@ -41,7 +41,7 @@ class DutyLoop:
         me: NodeId,
         keys: KeyMaker,
         *,
-        sights: Callable[[], Mapping[NodeId, Seen]],
+        sights: Callable[[], Mapping[NodeId, MemberObservation]],
         group: Callable[[], GroupFacts],
         wait: Callable[[float], Awaitable[None]],
         wall_ms: Callable[[], int],

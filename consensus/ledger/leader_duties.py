@@ -51,7 +51,7 @@ LOOK_EVERY_S = 30.0
 """Polling interval for expiring old keys and never-seen members, whose limits are minutes or hours."""
 
 
-class Sight(Enum):
+class GossipStatus(Enum):
     """A member's gossip status, as the leader's housekeeping needs it."""
 
     ALIVE = "alive"
@@ -63,10 +63,10 @@ class Sight(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class MemberObservation:
     """A member's gossip status on the leader, and when that status began."""
 
-    sight: Sight
+    sight: GossipStatus
     since: float  # monotonic time
 
 
@@ -108,7 +108,7 @@ class Duties:
         me: The leader.
         keys: Callbacks for key rotation.
         moved_after_s: How long a node may be down before its data is re-replicated elsewhere.
-        began: When this leadership began, on the clock of `Seen.since`.
+        began: When this leadership began, on the clock of `MemberObservation.since`.
     """
 
     def __init__(
@@ -122,12 +122,12 @@ class Duties:
         self._layout = LayoutDuty(moved_after_s)
 
     def plan(
-        self, now: float, now_ms: int, state: LedgerState, sights: Mapping[NodeId, Seen], group: GroupFacts
+        self, now: float, now_ms: int, state: LedgerState, sights: Mapping[NodeId, MemberObservation], group: GroupFacts
     ) -> Plan:
         """Return the housekeeping entries and the voter change that are due now.
 
         Args:
-            now: The monotonic time, as in `Seen.since`.
+            now: The monotonic time, as in `MemberObservation.since`.
             now_ms: The leader's wall clock, for durations of minutes or more.
             state: The locally applied cluster state.
             sights: Each member's gossip status; this node always counts as alive.
@@ -143,7 +143,7 @@ class Duties:
         entries += self._reap(now, state, members, seen)
         entries += self._key_entries(now_ms, state, members)
         entries += self._relearned(members, seen, group)
-        here = {node for node, one in seen.items() if one.sight in (Sight.ALIVE, Sight.SUSPECT)}
+        here = {node for node, one in seen.items() if one.sight in (GossipStatus.ALIVE, GossipStatus.SUSPECT)}
         entries += self._layout.plan(now, now_ms, state, here, again)
         if state.mesh is not None:
             known = state.mesh.feature_level
@@ -153,14 +153,18 @@ class Duties:
         step = None if group.changing else self._voters(now, members, seen, group, again)
         return Plan(tuple(entries), step, min(again))
 
-    def _seen(self, node: NodeId, sights: Mapping[NodeId, Seen]) -> Seen:
-        return Seen(Sight.ALIVE, -inf) if node == self._me else sights.get(node, Seen(Sight.UNKNOWN, inf))
+    def _seen(self, node: NodeId, sights: Mapping[NodeId, MemberObservation]) -> MemberObservation:
+        return (
+            MemberObservation(GossipStatus.ALIVE, -inf)
+            if node == self._me
+            else sights.get(node, MemberObservation(GossipStatus.UNKNOWN, inf))
+        )
 
-    def _remember(self, now: float, seen: Mapping[NodeId, Seen]) -> None:
+    def _remember(self, now: float, seen: Mapping[NodeId, MemberObservation]) -> None:
         """Record when each node went down, keeping five minutes of history to detect flapping."""
         for node, one in seen.items():
             times = [time for time in self._downs.get(node, []) if now - time < FLAP_MEMORY_S]
-            if one.sight is Sight.DOWN and one.since not in times:
+            if one.sight is GossipStatus.DOWN and one.since not in times:
                 times.append(one.since)
             self._downs[node] = times
         for node in [node for node in self._downs if node not in seen]:
@@ -171,9 +175,9 @@ class Duties:
         return min(OUT_AFTER_S_MAX, OUT_AFTER_S * 2.0**flaps)
 
     @staticmethod
-    def _first_sights(members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen]) -> Iterable[Entry]:
+    def _first_sights(members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]) -> Iterable[Entry]:
         new = sorted(
-            node for node, member in members.items() if not member.seen_alive and seen[node].sight is Sight.ALIVE
+            node for node, member in members.items() if not member.seen_alive and seen[node].sight is GossipStatus.ALIVE
         )
         return [MarkSeen(tuple(new))] if new else []
 
@@ -182,15 +186,15 @@ class Duties:
         now: float,
         state: LedgerState,
         members: Mapping[NodeId, Member],
-        seen: Mapping[NodeId, Seen],
+        seen: Mapping[NodeId, MemberObservation],
         again: list[float],
     ) -> Iterable[Entry]:
         for node in sorted(members):
             one = seen[node]
             if node in state.outs:
-                if one.sight is Sight.ALIVE:
+                if one.sight is GossipStatus.ALIVE:
                     yield MarkBack(node)
-            elif one.sight is Sight.DOWN:
+            elif one.sight is GossipStatus.DOWN:
                 due = one.since + self._patience_s(node)
                 if due < self._began:
                     due = self._began + RECONNECT_S
@@ -198,12 +202,12 @@ class Duties:
                     yield MarkOut(node, f"down for {now - one.since:.1f} s")
                 else:
                     again.append(due)
-            elif one.sight is Sight.LEFT:
+            elif one.sight is GossipStatus.LEFT:
                 # An AWAY node is not marked out: it announced its return, and gossip reports it down if it is late.
                 yield MarkOut(node, "it left the mesh")
 
     def _reap(
-        self, now: float, state: LedgerState, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen]
+        self, now: float, state: LedgerState, members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]
     ) -> Iterable[Entry]:
         """Yield removals of members that were never seen alive within ten minutes, or an hour if hosted.
 
@@ -212,7 +216,7 @@ class Duties:
         unseen = {
             node
             for node, member in members.items()
-            if not member.seen_alive and seen[node].sight not in (Sight.ALIVE, Sight.SUSPECT)
+            if not member.seen_alive and seen[node].sight not in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
         }
         self._unseen = {node: self._unseen.get(node, now) for node in unseen}
         for node in sorted(unseen):
@@ -242,7 +246,7 @@ class Duties:
                         yield DropKey(purpose, generation)
 
     def _relearned(
-        self, members: Mapping[NodeId, Member], seen: Mapping[NodeId, Seen], group: GroupFacts
+        self, members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation], group: GroupFacts
     ) -> Iterable[Entry]:
         """Yield entries that make a node that lost its log eligible to vote again.
 
@@ -251,22 +255,26 @@ class Duties:
         for node, member in sorted(members.items()):
             outside = node not in group.voters and node not in group.learners
             outside |= node == self._me and group.voters == {node}
-            if member.relearn and outside and seen[node].sight is Sight.ALIVE and not group.changing:
+            if member.relearn and outside and seen[node].sight is GossipStatus.ALIVE and not group.changing:
                 yield MarkRelearned(node)
 
     def _voters(
         self,
         now: float,
         members: Mapping[NodeId, Member],
-        seen: Mapping[NodeId, Seen],
+        seen: Mapping[NodeId, MemberObservation],
         group: GroupFacts,
         again: list[float],
     ) -> VoterStep | None:
         candidates = {}
         for node, member in members.items():
             one = seen[node]
-            down_for = max(0.0, now - one.since) if one.sight in (Sight.DOWN, Sight.LEFT, Sight.AWAY) else 0.0
-            alive = one.sight in (Sight.ALIVE, Sight.SUSPECT)
+            down_for = (
+                max(0.0, now - one.since)
+                if one.sight in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY)
+                else 0.0
+            )
+            alive = one.sight in (GossipStatus.ALIVE, GossipStatus.SUSPECT)
             candidates[node] = Candidate(member, alive, down_for, node in group.caught_up)
             if node in group.voters and 0.0 < down_for < VOTER_REPLACED_AFTER_S:
                 again.append(one.since + VOTER_REPLACED_AFTER_S)

@@ -16,13 +16,13 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from consensus.fsm.part_copies import PartCopies
-from consensus.ledger.boot import Doubt, Start, fenced_error, mark_of
+from consensus.fsm.state_transfer import StateTransfers
+from consensus.ledger.boot import CloneGuard, Start, fenced_error, mark_of
 from consensus.ledger.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.recovery import Recovery, Survivor
 from consensus.ledger.watchers import LedgerChanged as LedgerChanged
-from consensus.ledger.watchers import Pace, Watchers
+from consensus.ledger.watchers import NotificationLimiter, Watchers
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read
@@ -33,7 +33,7 @@ from consensus.raft.outputs import Busy, NotAllowed, NotLeader, RaftStatus, Refu
 from consensus.replica.epochs import LEDGER_GROUP, recovered_or_founded
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Fenced, GroupConfig, GroupOutput, GroupStatus, Mode
-from consensus.replica.host import Host, HostStatistics, Seat
+from consensus.replica.host import GroupRegistration, Host, HostStatistics
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError, RefusedError
 from mesh.link.mux_events import ANSWERING_S
 from mesh.names import MeshId, NodeId
@@ -85,13 +85,13 @@ class Ledger:
         wall_ms: Callable[[], int],
         contacts: Iterable[NodeId] = (),
         config: GroupConfig | None = None,
-        doubt: Doubt | None = None,
+        doubt: CloneGuard | None = None,
         state: LedgerState | None = None,
     ) -> None:
         self.state = state or LedgerState()
         self._me, self._peers = node_id, peers
         self._contacts = tuple(contacts)
-        self._doubt = doubt or Doubt(node_id, doubted=False)
+        self._doubt = doubt or CloneGuard(node_id, doubted=False)
         self._group = group = Group(
             config := config or GroupConfig(),
             mark_of(node_id, start.boot, start.follows),
@@ -106,14 +106,16 @@ class Ledger:
         )
         for part in (parts := self.state.stored_parts).values():
             part.on_damage = self.end_with
-        self._copies = PartCopies(parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume)
+        self._copies = StateTransfers(
+            parts, peers, server, sources=self._sources, epoch=self._epoch, complete=self._resume
+        )
         self.host = Host(log, snapshots, peers, server, config.stall_s)  # it runs all other groups, too
         self._make_requests(server, rng, wall_ms, config.pending_max)
         told = self._take_output, self.proposals.settle, self.read_indexes.tell_lease
-        self.host.add(Seat(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
+        self.host.add(GroupRegistration(LEDGER_GROUP, group, *told, self._sources_of_copies, self._copies.settle))
         self._moved: trio.Event | None = None  # exists while a task waits for a change
         self._watchers = Watchers()
-        self._pace = Pace()
+        self._pace = NotificationLimiter()
         self._untold = trio.Event()  # set while a notification is delayed by the rate limit
         self._seen: tuple[object, ...] = (None, False, self._group.configuration, self.state.members_at)  # not paced
         self._seen_applied = self.state.applied

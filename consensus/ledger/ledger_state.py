@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from types import MappingProxyType
 
 from consensus.fsm.part_batch import PartBatch
-from consensus.fsm.parts import CHECK, GaplessPart, MovedPart, Part, StoredPart
+from consensus.fsm.parts import CHECK, GaplessPart, MigratedPart, Part, StoredPart
 from consensus.groups.directory import Directory
 from consensus.layout.state import LayoutState
 from consensus.ledger import apply_credentials, apply_members
@@ -313,7 +313,7 @@ class LedgerState:
         message, held = self._read_snapshot(payload)
         for name, part in self._parts.items():
             said = held.get(name, b"")
-            part.restore(part.move_in(said, message.applied) if isinstance(part, MovedPart) else said)
+            part.restore(part.move_in(said, message.applied) if isinstance(part, MigratedPart) else said)
         self._facts = from_snapshot(message, self._facts.limits)
         self.members = MappingProxyType(self._facts.members)
         self.applied = self.members_at = message.applied

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from consensus.ledger.boot import Doubt
+from consensus.ledger.boot import CloneGuard
 from consensus.ledger.ledger_entries import LEDGER
 from consensus.raft.outputs import Refusal
 from consensus.replica.group import Group
@@ -106,7 +106,7 @@ class Recovery:
         peers: Peers,
         server: RpcServer,
         *,
-        doubt: Doubt,
+        doubt: CloneGuard,
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
     ) -> None:

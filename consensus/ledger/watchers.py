@@ -24,7 +24,7 @@ APART_S = 0.01
 """Minimum interval between notifications. Faster changes are coalesced, or watchers would do nothing else."""
 
 
-class Pace:
+class NotificationLimiter:
     """A rate limiter that allows a burst and then a steady rate (the generic cell rate algorithm, GCRA)."""
 
     def __init__(self) -> None:

@@ -19,7 +19,7 @@ from consensus.log.log_store import LogStore
 from consensus.replica.group_core import DISK_FULL
 from mesh.errors import DiskError
 from mesh.loop.clock import reader
-from mesh.loop.own_thread import OwnThread
+from mesh.loop.dedicated_thread import DedicatedThread
 
 FULL_RETRY_S = 1.0
 """The retry interval while the disk is full. Polling is needed because no event signals free space."""
@@ -63,7 +63,7 @@ class LogWriter:
     def __init__(self, store: LogStore, user: LogUser) -> None:
         self._store = store
         self._user = user
-        self._thread = OwnThread("log")
+        self._thread = DedicatedThread("log")
         self._writes: dict[int, GroupWrite] = {}
         self._compactions: dict[int, int] = {}
         self._batch: dict[int, GroupWrite] = {}  # the batch being written

@@ -16,7 +16,7 @@ from mesh.names import NodeId
 REMEMBERED = 8
 
 
-class Detours:
+class RelaySelector:
     """Chooses the next hop towards the leader, for this node's own proposals and for those that it relays.
 
     Args:

@@ -10,7 +10,7 @@ from functools import partial
 import trio
 
 from consensus.ledger.ledger_entries import LEDGER, Entry, Proposal
-from consensus.proposals.forwarding import Detours
+from consensus.proposals.forwarding import RelaySelector
 from consensus.proposals.messages import (
     REQUESTS_BYTES_MAX,
     REQUESTS_MAX,
@@ -26,8 +26,8 @@ from consensus.proposals.messages import (
 )
 from consensus.proposals.proposer import MARGIN_S, Attempt, Outcome, Proposer, ProposerOutput
 from consensus.replica.group import Group
-from consensus.replica.group_effects import Mode, Settled
-from consensus.replica.transport import Answering, Asking
+from consensus.replica.group_effects import Mode, ProposalOutcome
+from consensus.replica.transport import RpcCaller, RpcRegistry
 from mesh.dataclass import dataclass
 from mesh.errors import (
     ExhaustedError,
@@ -41,7 +41,7 @@ from mesh.errors import (
 from mesh.link.mux_events import ANSWERING_S
 from mesh.loop.clock import reader
 from mesh.loop.driver import Driver
-from mesh.loop.future import Waiting
+from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, Lane, Method, Shape
 
@@ -103,8 +103,8 @@ class Proposals:
         self,
         me: NodeId,
         group: Group,
-        peers: Asking,
-        server: Answering,
+        peers: RpcCaller,
+        server: RpcRegistry,
         *,
         rng: random.Random,
         wall_ms: Callable[[], int],
@@ -122,11 +122,11 @@ class Proposals:
         self._wake = wake
         self._now = reader()
         self._proposer = Proposer(rng, waiting_max=waiting_max)
-        self._detours = Detours(group, sources=sources, answers=lambda to: peers.silent_s(to) < ANSWERING_S)
+        self._detours = RelaySelector(group, sources=sources, answers=lambda to: peers.silent_s(to) < ANSWERING_S)
         self._driver = Driver(self._proposer, self._perform)
         self._nursery: trio.Nursery | None = None
         self._tokens = itertools.count(1)
-        self._settled: dict[int, tuple[_Parcel, int]] = {}  # token → its batch, and its position in it
+        self._settled: dict[int, tuple[_ReplyBatch, int]] = {}  # token → its batch, and its position in it
         self._arrived: dict[int, bytes] = {}  # payloads to append at the end of the batch, by token
         self._read: dict[bytes, Proposal] = {}  # the decoded form of each payload
         self._waiting: dict[NodeId, None] = {}  # their proposers, which wait to apply them locally
@@ -150,7 +150,7 @@ class Proposals:
             UsageError: The entry cannot be encoded and decoded again.
         """
         token = next(self._tokens)
-        waiting = Waiting[Outcome]()
+        waiting = OneShotFuture[Outcome]()
         was_alone, self._is_alone = self._is_alone, not self._finished
         self._finished[token] = waiting.give
         try:
@@ -180,7 +180,7 @@ class Proposals:
     def statistics(self) -> ProposalStatistics:
         return ProposalStatistics(self._proposer.proposals, self._proposer.retries)
 
-    def settle(self, ends: Sequence[Settled]) -> None:
+    def settle(self, ends: Sequence[ProposalOutcome]) -> None:
         """Reply to the proposals appended on this node, now that they have been applied or lost."""
         for settled in ends:
             parcel, place = self._settled.pop(settled.token)
@@ -247,7 +247,7 @@ class Proposals:
         """Handle relayed proposals: accept or refuse them here, or forward them towards the leader."""
         onward = self._detours.onward(relayed.proposer, caller.node_id)
         if onward is None or onward == self._me:
-            waiting = Waiting[Sequence[Answer]]()
+            waiting = OneShotFuture[Sequence[Answer]]()
             self._take(relayed.proposer, relayed.requests, waiting.give)
             return ProposeAnswers(tuple(await waiting.wait()))
         answered = ProposeAnswers(())
@@ -276,7 +276,7 @@ class Proposals:
                 * len(requests)
             )
             return
-        parcel = _Parcel(len(requests), give)
+        parcel = _ReplyBatch(len(requests), give)
         wall_ms = self._wall_ms()
         for place, request in enumerate(requests):
             try:
@@ -305,7 +305,7 @@ class Proposals:
         self._wake()
 
 
-class _Parcel:
+class _ReplyBatch:
     """Collects the replies to one batch of proposals, and invokes a callback when all are present."""
 
     def __init__(self, count: int, give: Give) -> None:

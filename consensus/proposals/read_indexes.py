@@ -13,11 +13,11 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.raft.outputs import ReadReady
 from consensus.replica.group import Group
 from consensus.replica.group_effects import GroupOutput, Mode
-from consensus.replica.transport import Answering, Asking
+from consensus.replica.transport import RpcCaller, RpcRegistry
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, NoQuorumError
 from mesh.link.mux_events import ANSWERING_S
-from mesh.loop.future import Waiting
+from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Caller, Lane, Method, Shape
 
@@ -68,8 +68,8 @@ class ReadIndexes:
     def __init__(
         self,
         group: Group,
-        peers: Asking,
-        server: Answering,
+        peers: RpcCaller,
+        server: RpcRegistry,
         *,
         sources: Callable[[], Sequence[NodeId]],
         wake: Callable[[], None],
@@ -79,9 +79,9 @@ class ReadIndexes:
         self._sources = sources
         self._wake = wake
         self._tokens = itertools.count(1)
-        self._reads: dict[int, Waiting[int | None]] = {}
-        self._under_way: Waiting[int | None] | None = None  # the ReadIndex request in progress
-        self._next: Waiting[int | None] | None = None
+        self._reads: dict[int, OneShotFuture[int | None]] = {}
+        self._under_way: OneShotFuture[int | None] | None = None  # the ReadIndex request in progress
+        self._next: OneShotFuture[int | None] | None = None
         self._out_of_reach: NodeId | None = None  # the leader that most recently failed to reply
         self._newest_until = -inf
         self._renew_at = -inf
@@ -154,7 +154,7 @@ class ReadIndexes:
         while self._next is not None:
             if (shared := await self._next.wait()) != GIVEN_UP:
                 return shared
-        answer = self._next = Waiting[int | None]()
+        answer = self._next = OneShotFuture[int | None]()
         try:
             if self._under_way is not None:
                 await self._under_way.wait()
@@ -171,7 +171,7 @@ class ReadIndexes:
 
     async def _ask_raft_now(self) -> int | None:
         token = next(self._tokens)
-        waiting = self._reads[token] = Waiting[int | None]()
+        waiting = self._reads[token] = OneShotFuture[int | None]()
         try:
             self._group.read(trio.current_time(), token)
             self._wake()

@@ -15,6 +15,7 @@ from math import inf
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.core import Core
+from consensus.raft.idle_heartbeat import IdleHeartbeat
 from consensus.raft.log_view import LogView
 from consensus.raft.messages import (
     Configuration,
@@ -38,7 +39,6 @@ from consensus.raft.outputs import (
     RaftStatus,
     Refusal,
 )
-from consensus.raft.pulse import Pulse
 from consensus.raft.roles import Roles
 from consensus.raft.sleep import Sleep
 from mesh.machine import ASLEEP
@@ -92,7 +92,7 @@ class Raft:
         self._reads, self._receiver, self._writes = self._roles.reads, self._roles.receiver, self._roles.writes
         self.sleep = Sleep(self._core, self._roles)
         self._compact_to = 0
-        self._pulse: Pulse | None = None
+        self._pulse: IdleHeartbeat | None = None
         self._is_flushed = False  # whether the leader has queued all messages that result from the inputs so far
 
     # --- time -------------------------------------------------------------------------------------------------
@@ -119,7 +119,7 @@ class Raft:
             self._roles.tick()
             leadership = self._roles.leadership
             if leadership is not None and self._writes.since is None and leadership.is_at_rest():
-                self._pulse = Pulse(self._core, leadership, self._reads.round)
+                self._pulse = IdleHeartbeat(self._core, leadership, self._reads.round)
 
     def beat(self, now: float) -> Beat | None:
         """Return an idle leader's due heartbeat, as a fast path for `tick` followed by `take_output`.

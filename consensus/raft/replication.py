@@ -15,7 +15,7 @@ from consensus.raft import quorum
 from consensus.raft.core import Core
 from consensus.raft.messages import UNASKED, Append, Appended, AppendRefused, Envelope, Heartbeat, ReplicaMark
 from consensus.raft.progress import Progress, ProgressState, Window
-from consensus.raft.thrift import Rhythm, Thrift
+from consensus.raft.quorum_first import CommitCadence, QuorumFirst
 from mesh.dataclass import dataclass
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
@@ -44,8 +44,8 @@ class Replication:
         self._commit_then = 0  # the commit index at that time
         self._flushed_to = core.log.last_index
         self._observers: dict[NodeId, int] = {}  # the last index that each non-member waits to pull from a follower
-        self._thrift = Thrift(core)
-        self._rhythm = Rhythm(core.config.steady_wait_s)
+        self._thrift = QuorumFirst(core)
+        self._rhythm = CommitCadence(core.config.steady_wait_s)
         self._batch: _Batch | None = None  # the most recent batch of this flush
         self.woken_at = -inf
         """When the group last left quiescence. CheckQuorum allows a full election timeout from this time."""

@@ -36,7 +36,7 @@ from consensus.replica.group_effects import (
     GroupStatus,
     Mode,
     PeerFacts,
-    Settled,
+    ProposalOutcome,
     StateMachine,
 )
 from consensus.replica.group_observer import Observer
@@ -138,7 +138,9 @@ class Group:
     # --- requests ---------------------------------------------------------------------------------------------
 
     def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
-        """Propose payloads in order, and return the refusals by token. `Settled` later reports the other outcomes."""
+        """Propose payloads in order, and return the refusals by token. `ProposalOutcome` later reports the other
+        outcomes.
+        """
         self._core.now = now
         return self._replica.propose(proposals) if self._replica else dict.fromkeys(proposals, self._not_leader())
 
@@ -390,7 +392,7 @@ class Group:
             return said
         return () if self._replica is None else self._replica.raft.take_messages()
 
-    def take_settled(self) -> Sequence[Settled]:
+    def take_settled(self) -> Sequence[ProposalOutcome]:
         """Return finished proposals early, ahead of the slower `take_output`. Calling this is optional."""
         return () if self._replica is None else self._replica.take_settled()
 

@@ -26,8 +26,8 @@ from consensus.replica.group_effects import (
     GroupStatus,
     Mode,
     PeerFacts,
+    ProposalOutcome,
     SaveSnapshot,
-    Settled,
     StateMachine,
     Unfinished,
 )
@@ -100,7 +100,7 @@ class GroupCore:
         self._hand_over_s = HAND_OVER_S
         self.reached: Counter[str] = Counter()  # how often each Raft limit was hit; see `Raft`
         self.send: list[Outgoing] = []
-        self.settled: list[Settled] = []
+        self.settled: list[ProposalOutcome] = []
         self.reads: list[ReadReady | ReadRefused] = []
         self.events: list[Event | Fenced] = []
         self.compact_to = 0

@@ -156,7 +156,7 @@ class SaveSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class ProposalOutcome:
     """The outcome of a proposal. `result` is None if it is unknown whether the entry was or will be applied."""
 
     token: int
@@ -192,7 +192,7 @@ class GroupOutput:
     save: SaveSnapshot | None
     compact_to: int
     pull: Pull | None
-    settled: tuple[Settled, ...]
+    settled: tuple[ProposalOutcome, ...]
     reads: tuple[ReadReady | ReadRefused, ...]
     events: tuple[Event | Fenced, ...]
     applied_to: int  # the state machine's applied index

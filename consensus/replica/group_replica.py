@@ -28,7 +28,7 @@ from consensus.raft.outputs import (
 )
 from consensus.raft.raft import Raft
 from consensus.replica.group_core import GroupCore
-from consensus.replica.group_effects import Settled
+from consensus.replica.group_effects import ProposalOutcome
 from consensus.replica.pull import LOOK_AROUND_S, STALE_S
 from mesh.machine import ASLEEP
 from mesh.names import NodeId
@@ -179,7 +179,7 @@ class Replica:
 
     # --- outputs ----------------------------------------------------------------------------------------------
 
-    def take_settled(self) -> Sequence[Settled]:
+    def take_settled(self) -> Sequence[ProposalOutcome]:
         """Apply committed entries if any proposal is pending here, and return the finished proposals."""
         if self._pending and (committed := self.raft.take_committed()):
             self.apply(committed)
@@ -288,11 +288,11 @@ class Replica:
             if term:
                 # Another term's entry here would mean that leadership ended, which clears `_pending`.
                 assert term == entry.term, f"entry {entry.index} of term {term} was replaced while its leader led"
-                self._core.settled.append(Settled(token, entry.index, result))
+                self._core.settled.append(ProposalOutcome(token, entry.index, result))
 
     def _settle_all(self) -> None:
         """Report all pending proposals as having an unknown outcome; their callers must ask the next leader."""
-        self._core.settled += [Settled(token, index, None) for index, (_, token) in self._pending.items()]
+        self._core.settled += [ProposalOutcome(token, index, None) for index, (_, token) in self._pending.items()]
         self._pending.clear()
 
     # --- registered Raft states ---------------------------------------------------------------------------------

@@ -18,10 +18,10 @@ from consensus.raft.messages import RAFT, Envelope
 from consensus.raft.outputs import Outgoing
 from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group import Group
-from consensus.replica.group_effects import GroupOutput, SaveSnapshot, Settled
+from consensus.replica.group_effects import GroupOutput, ProposalOutcome, SaveSnapshot
 from consensus.replica.host_pulls import Pulls
 from consensus.replica.pull import Pull
-from consensus.replica.slowness import Slowness
+from consensus.replica.slowness import LagMonitor
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
 from mesh.loop.clock import reader
@@ -58,13 +58,13 @@ class HostStatistics:
 
 
 @dataclass(slots=True)
-class Seat:
+class GroupRegistration:
     """A Raft group registered with the host, and the callbacks of its owner."""
 
     number: int
     group: Group
     listener: Callable[[GroupOutput], None]  # receives each output after the host has handled its messages and write
-    settler: Callable[[Sequence[Settled]], None]  # receives proposal outcomes that are known ahead of an output
+    settler: Callable[[Sequence[ProposalOutcome]], None]  # receives proposal outcomes that are known ahead of an output
     herald: Callable[[], None]  # called before any message or result of the group leaves this node
     sources: Callable[[], Sequence[NodeId]]  # the trusted peers from which the log can be pulled now
     settle: Callable[[], Awaitable[None]]  # checkpoints the state files, which snapshots omit; may raise NoSpace
@@ -88,15 +88,15 @@ class Host:
         self.store = store
         self.snapshots = snapshots
         self._peers = peers
-        self._seats: dict[int, Seat] = {}
-        self._timed: dict[int, Seat] = {}  # a superset of the groups that have a deadline
-        self._fed: dict[int, Seat] = {}  # groups that received input since their output was last taken
+        self._seats: dict[int, GroupRegistration] = {}
+        self._timed: dict[int, GroupRegistration] = {}  # a superset of the groups that have a deadline
+        self._fed: dict[int, GroupRegistration] = {}  # groups that received input since their output was last taken
         self._sleep = Sleep()
         self._now = reader()
         self._pulls = Pulls(peers, server, group=self._group, wake=self.wake)
         self._nursery: trio.Nursery | None = None
         self._writer = LogWriter(store, self)
-        self._saves: list[tuple[Seat, SaveSnapshot]] = []
+        self._saves: list[tuple[GroupRegistration, SaveSnapshot]] = []
         self._save_wanted = trio.Event()
         # The snapshot saver has its own limiter, because trio's 40 shared threads may all be unpacking apps or waiting
         # for DNS.
@@ -106,11 +106,11 @@ class Host:
         self._lag_s_max = 0.0
         self._stood_still = 0
         self._stall_s = stall_s
-        self._slowness = Slowness(stall_s)
+        self._slowness = LagMonitor(stall_s)
         self._failure: Exception | None = None  # a fatal error raised outside the loop, for `run` to re-raise
         server.register(MESSAGE, self._take_message)
 
-    def add(self, seat: Seat) -> None:
+    def add(self, seat: GroupRegistration) -> None:
         """Add a group, either before `run` or while the host is running."""
         assert seat.number not in self._seats, f"group {seat.number} runs already"
         seat.applied = seat.group.machine.applied
@@ -277,7 +277,7 @@ class Host:
 
     def _go_on(self) -> None:
         """Perform the groups' outputs: messages first, then disk writes, then everything else."""
-        outputs: list[tuple[Seat, GroupOutput]] = []
+        outputs: list[tuple[GroupRegistration, GroupOutput]] = []
         for _ in range(TURNS_MAX):
             has_said = False
             fed, self._fed = self._fed, {}
@@ -303,7 +303,7 @@ class Host:
         for seat, output in outputs:
             self._perform(seat, output)
 
-    def _say(self, seat: Seat, said: Sequence[Outgoing]) -> None:
+    def _say(self, seat: GroupRegistration, said: Sequence[Outgoing]) -> None:
         seat.herald()
         to: list[NodeId] = []  # followers at the same index share an envelope, which is encoded once
         for following, outgoing in enumerate(said, 1):
@@ -312,7 +312,7 @@ class Host:
                 self._unsent += self._peers.notify_all(to, MESSAGE, outgoing.envelope)
                 to = []
 
-    def _perform(self, seat: Seat, output: GroupOutput) -> None:
+    def _perform(self, seat: GroupRegistration, output: GroupOutput) -> None:
         seat.herald()
         seat.listener(output)  # first, because callers may be waiting for its results
         if output.save is not None:
@@ -363,7 +363,7 @@ class Host:
             while self._saves:
                 await self._save_snapshot(*self._saves.pop(0))
 
-    async def _save_snapshot(self, seat: Seat, save: SaveSnapshot) -> None:
+    async def _save_snapshot(self, seat: GroupRegistration, save: SaveSnapshot) -> None:
         """Checkpoint the state files and save one snapshot. Returning frees the payload, which may be very large."""
         try:
             await seat.settle()  # also for a peer's snapshot, which may rely on the local state files
@@ -408,7 +408,7 @@ class Host:
                         seat.group.peer_link_closed(trio.current_time(), event.node_id)
                     self.refresh_sources(number)
 
-    async def _pull(self, seat: Seat, pull: Pull) -> None:
+    async def _pull(self, seat: GroupRegistration, pull: Pull) -> None:
         asked_in_vain = seat.group.asks_in_vain
         await self._pulls.ask(seat.group, pull)
         if seat.group.asks_in_vain or asked_in_vain:

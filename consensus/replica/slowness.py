@@ -26,7 +26,7 @@ Time as a follower does not count: if leading is what slows a node down, leaders
 """
 
 
-class Slowness:
+class LagMonitor:
     """Tracks how late an event loop's timers fire. The tolerated lateness scales with `stall_s`."""
 
     def __init__(self, stall_s: float = STALL_S) -> None:

@@ -13,7 +13,7 @@ from mesh.loop.batch import Batch
 from mesh.names import NodeId
 
 
-class Asking(Protocol):
+class RpcCaller(Protocol):
     """The RPC client methods that a group's drivers need; see `mesh.peers.peers.Peers`."""
 
     batch: Batch
@@ -25,7 +25,7 @@ class Asking(Protocol):
     ) -> ResponseT: ...
 
 
-class Answering(Protocol):
+class RpcRegistry(Protocol):
     """The RPC server methods that a group's drivers need; see `mesh.rpc.server.RpcServer`."""
 
     def register(

@@ -23,7 +23,7 @@ from daemon.api.apps import app_exec, app_logs, apps, deploys, detection, domain
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
 from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, status, system, wake
-from daemon.api.files import buckets, cdn, census, remotes, s3_keys, shares, uploads, versions
+from daemon.api.files import audit, buckets, cdn, remotes, s3_keys, shares, uploads, versions
 from daemon.api.large_bodies import LargeBodies
 from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
@@ -67,7 +67,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *vault.OPERATIONS,
     *provider_tasks.OPERATIONS,
     *buckets.OPERATIONS,
-    *census.OPERATIONS,
+    *audit.OPERATIONS,
     *remotes.OPERATIONS,
     *backup_schedule.OPERATIONS,
     *versions.OPERATIONS,

@@ -10,10 +10,10 @@ from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
-from daemon.cluster.handover import Succession
+from daemon.cluster.handover import VoterHandover
 from daemon.cluster.own_record import OwnRecord
 from daemon.edge.sleep.service import SleepService
-from daemon.edge.untrusted.sponsoring import Sponsoring
+from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
 from daemon.monitoring.alerts.service import AlertService
@@ -35,13 +35,13 @@ from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.ingress import Ingress
 from scheduler.runtimes.sandbox_report import SandboxReport
 from scheduler.service import Scheduler
-from storage.chunks.lazy_store import Shelf
-from storage.maintenance.audit import Census
-from storage.maintenance.backlog import Debts
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.audit import ReplicaAudit
+from storage.maintenance.backlog import RepairBacklog
 from storage.maintenance.expiry import Expirer
-from storage.maintenance.guest_copies import GuestCopies
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
+from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.service import Files
 from storage.objects.versions import Versions
 
@@ -55,7 +55,7 @@ class Services(NodeCore):
     own_record: OwnRecord
     groups: Groups
     group_recovery: GroupRecovery
-    succession: Succession
+    succession: VoterHandover
     keeper: Keeper
     bundles: BundleStore
     bundle_exchange: BundleExchange
@@ -72,14 +72,14 @@ class Services(NodeCore):
     shards: Shards
     instances: Instances
     expirer: Expirer
-    chunks: Shelf
-    debts: Debts
-    census: Census
+    chunks: LazyChunkStore
+    debts: RepairBacklog
+    census: ReplicaAudit
     rekey: Rekey
     reclaim: Reclaim
-    sponsoring: Sponsoring
+    sponsoring: UntrustedPeers
     sleep: SleepService
-    guest_copies: GuestCopies
+    guest_copies: UntrustedCopies
     remotes: RemoteService
     jobs: Jobs
     read_sample: ReadSample

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 
-class Pulse:
+class ChangeSignal:
     """A counter that can be waited on; many changes in a row are one wake-up."""
 
     def __init__(self) -> None:

@@ -28,7 +28,7 @@ from mesh.http.asgi import Receive, Scope, Send, serve_asgi
 from mesh.loop.accepting import accept_chosen
 from mesh.peers.join import serve_join
 from mesh.peers.join_secret import NoMesh, answer_secret, ask_with_secret
-from mesh.security.handshake_limits import Place, UnauthenticatedBudget
+from mesh.security.handshake_limits import HandshakeSlot, UnauthenticatedBudget
 from mesh.security.identity import Identity
 from mesh.security.invite import InviteToken
 from mesh.security.tls import ALPN_JOIN, TlsContexts, TlsStream
@@ -123,7 +123,7 @@ class AutoJoin:
             listener, self._budget.enter, lambda sock, place: nursery.start_soon(self._serve_peer, sock, place)
         )
 
-    async def _serve_peer(self, sock: trio.socket.SocketType, place: Place) -> None:
+    async def _serve_peer(self, sock: trio.socket.SocketType, place: HandshakeSlot) -> None:
         stream = TcpStream(sock)
         handler = partial(answer_secret, self._config.join_key, self._identity.certificate, self._offer)
         try:

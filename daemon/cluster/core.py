@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger import Ledger
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.views import MemberViews
@@ -46,7 +46,7 @@ class NodeCore:
     headroom: Headroom
     events: EventLog
     refusals: Refusals
-    pulse: Pulse
+    pulse: ChangeSignal
     tasks: BackgroundTasks
     is_ending: Callable[[], bool]
     started_at: float  # on trio's clock

@@ -22,7 +22,7 @@ from mesh.names import NodeId
 from mesh.security.trust import TrustStore
 
 
-class Hearsay:
+class EvictionReports:
     """Counts who said what, and ends this start when enough have."""
 
     def __init__(

@@ -13,11 +13,11 @@ from enum import Enum
 
 import trio
 
-from consensus.ledger.boot import Doubt, Start
+from consensus.ledger.boot import CloneGuard, Start
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.records import BootMark, Member, MemberStatus
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.rejoin import SelfPortrait, news
 from daemon.config.home import Home, sync_folder, write_atomically
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
@@ -144,7 +144,14 @@ def keep_in_mind(home: Home, error: FencedError) -> None:
 
 
 async def register(
-    ledger: Ledger, node_id: NodeId, start: Start, standing: Standing, *, new_store: bool, doubt: Doubt, pulse: Pulse
+    ledger: Ledger,
+    node_id: NodeId,
+    start: Start,
+    standing: Standing,
+    *,
+    new_store: bool,
+    doubt: CloneGuard,
+    pulse: ChangeSignal,
 ) -> None:
     """Tell the ledger about this start, as soon as there is a quorum to tell.
 
@@ -184,7 +191,7 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedErr
     return FencedError(error.what, why=error.why, hint=error.hint, code=error.stable_code)
 
 
-async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, pulse: Pulse) -> None:
+async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, pulse: ChangeSignal) -> None:
     """Tell the ledger what is new of this node."""
     member = ledger.state.members.get(node_id)
     if member is not None and (change := news(member, portrait)) is not None:
@@ -192,7 +199,7 @@ async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, puls
 
 
 async def _insist(
-    ledger: Ledger, entry: RegisterBoot | ChangeMember, pulse: Pulse, before: Callable[[], None] = lambda: None
+    ledger: Ledger, entry: RegisterBoot | ChangeMember, pulse: ChangeSignal, before: Callable[[], None] = lambda: None
 ) -> None:
     """Propose until it is in, or `before` raises; applied twice, it says the same."""
     while True:

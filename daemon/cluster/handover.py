@@ -11,7 +11,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import Member
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.names import Role
@@ -42,10 +42,10 @@ HAND_OVER = Method(
 )
 
 
-class Succession:
+class VoterHandover:
     """Takes one member out of the voters, from any node."""
 
-    def __init__(self, ledger: Ledger, peers: Peers, server: RpcServer, pulse: Pulse) -> None:
+    def __init__(self, ledger: Ledger, peers: Peers, server: RpcServer, pulse: ChangeSignal) -> None:
         self._ledger = ledger
         self._peers = peers
         self._pulse = pulse

@@ -29,7 +29,7 @@ SECRET_INVITE_MS = 120_000
 """The lifetime of the invite that a node gets for proving the join secret. It uses the invite at once."""
 
 
-class Desk:
+class JoinHandler:
     """Admits who proved to hold a token; the ledger decides, this only asks it (attack 1)."""
 
     def __init__(self, ledger: Ledger, identity: Identity, keys: KeyHolder) -> None:

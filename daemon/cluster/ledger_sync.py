@@ -13,7 +13,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member, MemberStatus
 from consensus.log.disk import NoSpace
 from consensus.replica.epochs import epoch_number, term_in_epoch
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.discovery.address_book import AddressBook, has_moved
 from daemon.cluster.fencing import Standing
 from daemon.cluster.membership import MeshFile, own_shares, save_mesh_file, trusted_peers
@@ -22,18 +22,18 @@ from daemon.config.home import Home
 from daemon.local.events import EventLog
 from daemon.local.refusals import Refusals
 from daemon.secrets.keys import GOSSIP, KeyHolder
+from gossip.encryption import GossipKey, KeyRing
 from gossip.events import (
     GossipEvent,
     HeardAt,
     Lagged,
+    LocalPause,
     MemberAlive,
     MemberDown,
     MemberLeft,
     MemberSuspected,
     RecordChanged,
-    StoodStill,
 )
-from gossip.seal import GossipKey, KeyRing
 from gossip.service import Gossip
 from mesh.errors import FreecloudError
 from mesh.names import MeshId, NodeId, Role
@@ -44,7 +44,7 @@ from mesh.transports.address import is_url
 from mesh.transports.kinds import Transport
 
 
-class InStep:
+class LedgerSync:
     """Three tasks: one follows the ledger, one follows gossip, one writes down whom to call after a restart."""
 
     def __init__(
@@ -59,7 +59,7 @@ class InStep:
         keys: KeyHolder,
         events: EventLog,
         refusals: Refusals,
-        pulse: Pulse,
+        pulse: ChangeSignal,
         standing: Standing,
         stop_with: Callable[[FreecloudError], None],
         learned: dict[NodeId, str] | None = None,
@@ -180,7 +180,7 @@ class InStep:
                 self._events.add("node.down", f"{self._name(node_id)} is down")
             case MemberLeft(node_id=node_id):
                 self._events.add("node.left", f"{self._name(node_id)} left")
-            case StoodStill(seconds=seconds):
+            case LocalPause(seconds=seconds):
                 self._events.add("node.stood-still", f"this node was paused or stalled for {seconds:.0f} s")
             case HeardAt(node_id=node_id, address=address):
                 self._hint(node_id, address)

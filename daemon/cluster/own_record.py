@@ -33,7 +33,7 @@ from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.runtimes.capacity import node_capacity, node_quota
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.service import needed_bundles
 
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ class OwnRecord:
     async def _find_programs(self) -> None:
         """Notice an interpreter that the owner installs or removes while the daemon runs."""
         if (fingerprint := path_fingerprint()) != self._path_seen:
-            self._path_seen, rung = fingerprint, Rung(self._sandbox.partition(",")[0])
+            self._path_seen, rung = fingerprint, SandboxLevel(self._sandbox.partition(",")[0])
             self._programs = await trio.to_thread.run_sync(visible_programs, rung, Path(self._config.home))
 
     async def _measure_pressure(self) -> None:

@@ -9,12 +9,12 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.boot import Doubt, boot_counter, next_start, note_registered
+from consensus.ledger.boot import CloneGuard, boot_counter, next_start, note_registered
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.fencing import Standing, announce, register
 from daemon.cluster.origin import original_place, record_origin
 from daemon.cluster.quarantine import kept_damaged
@@ -59,7 +59,7 @@ class Registration:
         self._has_forgotten = False  # the mesh knows another log of this node, since this start or an earlier one
         self._damaged = kept_damaged(home)
         self.boot = self.start.boot
-        self.doubt = Doubt(node_id, doubted=self.start.copied)
+        self.doubt = CloneGuard(node_id, doubted=self.start.copied)
         self.standing = Standing(self.boot)
         self._decided = trio.Event()  # this start counts, or it ends
         self.is_unsure = self.start.copied
@@ -89,7 +89,7 @@ class Registration:
         self.is_unsure = self.start.copied or is_gone
         return is_gone
 
-    async def run(self, ledger: Ledger, pulse: Pulse, stop_with: Callable[[FreecloudError], None]) -> None:
+    async def run(self, ledger: Ledger, pulse: ChangeSignal, stop_with: Callable[[FreecloudError], None]) -> None:
         """Have the ledger name this start; then let the next one follow on it.
 
         Of two homes that have both lost their memory the later one to register is named, and it may be gone when this
@@ -124,7 +124,7 @@ class Registration:
         except FreecloudError as error:
             stop_with(error)
 
-    async def _announce(self, ledger: Ledger, pulse: Pulse) -> None:
+    async def _announce(self, ledger: Ledger, pulse: ChangeSignal) -> None:
         """Record this start's settings in the ledger. A gateway's URL waits until all members understand URLs."""
         addresses = self._portrait.addresses
         understood = addresses_at_level(addresses, _level_of(ledger))

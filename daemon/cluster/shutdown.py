@@ -73,7 +73,7 @@ def _follows(request: RequestHead) -> bool:
     return not {b"follow=1", b"follow=true"}.isdisjoint(request.query.split(b"&"))
 
 
-class Parting:
+class Shutdown:
     """Says goodbye, once, for the parts of one start."""
 
     def __init__(

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.leader_duties import GroupFacts, Seen, Sight
+from consensus.ledger.leader_duties import GossipStatus, GroupFacts, MemberObservation
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Member
 from consensus.raft.outputs import RaftStatus
@@ -68,25 +68,30 @@ class MemberViews:
             self._merged_from = None
             self._watchers.tell(Lagged())
 
-    def sights(self, state: LedgerState) -> Mapping[NodeId, Seen]:
+    def sights(self, state: LedgerState) -> Mapping[NodeId, MemberObservation]:
         """Return each member's state for the leader's duties. An untrusted node without replicas is not marked out."""
         sights = dict(sights_of(self._gossip))
         in_use = {assignment.node for assignment in state.assignments.values()} if self._untrusted else set()
         sleepers = state.sleep.nodes  # `daemon.edge.sleep` marks them out, after the time that a wake may take
         for node_id, view in self._untrusted.items():
             if view.state is MemberState.ALIVE:
-                sights[node_id] = Seen(Sight.ALIVE, view.since)
+                sights[node_id] = MemberObservation(GossipStatus.ALIVE, view.since)
             elif node_id in in_use and view.state is MemberState.LEFT:
-                sights[node_id] = Seen(Sight.DOWN, view.since)  # so the leader's patience grows if it keeps coming back
+                sights[node_id] = MemberObservation(
+                    GossipStatus.DOWN, view.since
+                )  # so the leader's patience grows if it keeps coming back
             elif node_id in in_use and view.state is MemberState.DOWN and node_id not in sleepers:
                 grace_s = HOSTED_GRACE_S if node_id in state.hosted else UNTRUSTED_GRACE_S
-                sights[node_id] = Seen(Sight.DOWN, view.since + grace_s)
+                sights[node_id] = MemberObservation(GossipStatus.DOWN, view.since + grace_s)
         return sights
 
 
-def sights_of(gossip: Gossip) -> Mapping[NodeId, Seen]:
+def sights_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
     """Each member as this node's gossip sees it."""
-    return {node_id: Seen(Sight(view.state.value), view.since) for node_id, view in gossip.view().items()}
+    return {
+        node_id: MemberObservation(GossipStatus(view.state.value), view.since)
+        for node_id, view in gossip.view().items()
+    }
 
 
 def group_facts(status: RaftStatus) -> GroupFacts:

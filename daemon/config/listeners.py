@@ -75,7 +75,7 @@ class Listeners:
 
 
 @dataclass(frozen=True, slots=True)
-class GuestListeners:
+class UntrustedListeners:
     """Of a node that is not trusted: for links, for this machine's owner, and for visitors if it is a gateway."""
 
     mesh: socket.socket
@@ -164,7 +164,7 @@ def _https_notices(config: Config, ingress: str) -> list[str]:
     return notices
 
 
-def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
+def open_guest_listeners(config: Config, home: Home) -> UntrustedListeners:
     """Bind these alone; what was chosen is kept. Raises as `open_listeners`."""
     stored = load_ports(home)
     notices: list[str] = []
@@ -191,7 +191,9 @@ def open_guest_listeners(config: Config, home: Home) -> GuestListeners:
         for opened in (mesh, *ingress):
             opened.close()
         raise
-    return GuestListeners(mesh, unix, address, tuple(notices), ingress[0] if ingress else None, kept.get("ingress", ""))
+    return UntrustedListeners(
+        mesh, unix, address, tuple(notices), ingress[0] if ingress else None, kept.get("ingress", "")
+    )
 
 
 def keep_addresses(config: Config, home: Home, addresses: Addresses) -> None:

@@ -9,9 +9,9 @@ from mesh.http.limits import KIB, MIB, HttpLimits
 from mesh.http.proxies import Network
 from mesh.http.relay import RelayLimits
 from scheduler.bundles.archive import Limits
-from scheduler.ingress.accounts import End, IngressStatistics
 from scheduler.ingress.context import IngressConfig
-from scheduler.runtimes.runtime import Allowance
+from scheduler.ingress.request_log import End, IngressStatistics
+from scheduler.runtimes.runtime import NodeAppLimits
 from storage.chunks.chunks import CHUNK_BYTES
 
 OBJECT_BYTES_MAX = 5 << 40
@@ -51,8 +51,10 @@ def for_archives(limits: NodeLimits) -> Limits:
     return Limits(limits.archive_entries, limits.archive_mib * MIB, limits.archive_ratio)
 
 
-def for_replicas(limits: NodeLimits) -> Allowance:
-    return Allowance(limits.app_pids, limits.app_descriptors, limits.app_log_mib * MIB, limits.app_log_line_kib * KIB)
+def for_replicas(limits: NodeLimits) -> NodeAppLimits:
+    return NodeAppLimits(
+        limits.app_pids, limits.app_descriptors, limits.app_log_mib * MIB, limits.app_log_line_kib * KIB
+    )
 
 
 def hit_in_ingress(figures: IngressStatistics) -> dict[str, int]:

@@ -15,7 +15,7 @@ from daemon.api.apps import apps, domains, secrets
 from daemon.api.cluster import nodes, status
 from daemon.api.operations import Operation
 from daemon.api.providers import node_services, provider_tasks, vault
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_outbox import Feed
 from daemon.web.problems import problem
@@ -86,7 +86,9 @@ STATE_TOPICS = {
 }
 
 
-async def follow_state(read: Callable[[], Awaitable[Any]], gauges: tuple[str, ...], pulse: Pulse, feed: Feed) -> None:
+async def follow_state(
+    read: Callable[[], Awaitable[Any]], gauges: tuple[str, ...], pulse: ChangeSignal, feed: Feed
+) -> None:
     """Send the document that `read` returns, or its problem, now and after each change."""
     wait_for_change = pulse.reader()
     sent: Mapping[str, Any] | None = None

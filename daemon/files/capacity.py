@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.layout.table import COPIES
 from daemon.cluster.core import NodeCore
 from mesh.errors import ExhaustedError
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.objects.service import Files
 from storage.replication.capacity import MIB
 
@@ -13,7 +13,7 @@ LARGE_BYTES = 1 << 30
 """Smaller uploads skip the check for room, because the nodes' reports of free space are minutes old."""
 
 
-async def check_room(core: NodeCore, chunks: Shelf, files: Files, announced_bytes: int) -> None:
+async def check_room(core: NodeCore, chunks: LazyChunkStore, files: Files, announced_bytes: int) -> None:
     """Raise ExhaustedError if there cannot be room for as much: its sender would find out after days."""
     offers = core.ledger.state.layout.offers
     if announced_bytes < LARGE_BYTES or not offers:

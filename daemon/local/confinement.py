@@ -9,8 +9,8 @@ from daemon.config.home import Home
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.runtimes.cgroups import ControlGroups, find_control_groups
-from scheduler.runtimes.sandbox import Rung
-from scheduler.runtimes.sandbox_probe import Probed, probe_ladder
+from scheduler.runtimes.sandbox import SandboxLevel
+from scheduler.runtimes.sandbox_probe import SandboxProbeResult, probe_ladder
 from scheduler.runtimes.sandbox_report import SandboxReport, explain, inspect_machine
 
 
@@ -19,14 +19,14 @@ class Confinement:
     """What was found."""
 
     groups: ControlGroups
-    probed: Probed
+    probed: SandboxProbeResult
     report: SandboxReport
 
 
 async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confinement:
     """Try it out: a fifth of a second, in other processes."""
     groups = await trio.to_thread.run_sync(find_control_groups, node_id)
-    only = None if config.sandbox == "auto" else Rung(config.sandbox)
+    only = None if config.sandbox == "auto" else SandboxLevel(config.sandbox)
     probed = await probe_ladder(
         home.apps,
         seed=node_id,

@@ -23,7 +23,7 @@ from daemon.config.limits import NodeLimits
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.messages import HttpRefused
-from mesh.loop.allocator import Tidier, give_back
+from mesh.loop.allocator import HeapTrimmer, give_back
 from mesh.loop.sleep import beat
 from scheduler.runtimes.capacity import Quota, node_quota
 
@@ -121,7 +121,7 @@ class Headroom:
         """Tell of changes, and give up leadership once while the disk is past its last mark: more often, and two full
         nodes would hand it to and fro."""
         handed_over = False
-        tidier = Tidier(self.memory)
+        tidier = HeapTrimmer(self.memory)
         while True:
             self._tell()
             self.on_look()

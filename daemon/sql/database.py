@@ -36,8 +36,8 @@ from mesh.backoff import Backoff
 from mesh.dataclass import dataclass
 from mesh.errors import LIMIT, ProtocolError
 from mesh.loop.sleep import Sleep
+from query.channel.endpoint import NodeChannel
 from query.channel.lease import Lease, new_page
-from query.channel.line import Line
 from query.channel.messages import (
     AboutLocks,
     Age,
@@ -143,7 +143,7 @@ class Database:
         self._met: Counter[str] = Counter()
         self._counts: StatementCounts | None = None  # of the latest process
         self._statements: Counter[str] = Counter()  # of earlier ones, until they are taken
-        self._line: Line | None = None
+        self._line: NodeChannel | None = None
         self._add_spans: AddSpans | None = None
 
     def limits_hit(self) -> dict[str, int]:
@@ -239,9 +239,9 @@ class Database:
             os.close(lifeline)
             os.close(page)
         self._pid, self._connections, self._unanswered = process.pid, 0, 0
-        line = self._line = Line(mine)
+        line = self._line = NodeChannel(mine)
         try:
-            why = await self._talk(line, Line(holders), path)
+            why = await self._talk(line, NodeChannel(holders), path)
             if not why:  # it has hung up, so it is about to end
                 with trio.move_on_after(ENDING_S):
                     await process.wait()
@@ -269,7 +269,7 @@ class Database:
         self._ledger.read_indexes.on_lease = tell
         return page
 
-    async def _talk(self, line: Line, holders: Line, path: str) -> str:
+    async def _talk(self, line: NodeChannel, holders: NodeChannel, path: str) -> str:
         """Answer the process until it hangs up; returns why it has to be ended, if it has."""
         why = ""
         line.say(self._begin(path))
@@ -341,7 +341,7 @@ class Database:
             shards_key=self._shards.key,
         )
 
-    async def _listen(self, line: Line, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:
+    async def _listen(self, line: NodeChannel, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:
         calls = SessionCalls(line, self._ledger, is_current, self._commits.show, nursery)
 
         def take(message: Message) -> None:
@@ -374,7 +374,7 @@ class Database:
         finally:
             calls.end()
 
-    async def _watch(self, line: Line, path: str) -> str:
+    async def _watch(self, line: NodeChannel, path: str) -> str:
         """Ask whether it is awake; returns why it has to be ended. Questions are counted, not seconds: a machine may
         sleep."""
         sleep = Sleep(patient=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from math import isfinite
 
 from daemon.documents.database import QueryResult
-from query.pgwire.client_protocol import Columns, CopiedRow, Done, TextRows, Told
+from query.pgwire.client_protocol import Columns, CopiedRow, Done, ServerNotice, TextRows
 from query.prepared import ResultColumn
 from query.resolution.types import all_types
 from query.types import BOOL, FLOAT4, FLOAT8, INT2, INT4, INT8, OID
@@ -19,7 +19,7 @@ JsonValue = str | int | float | bool | None
 Readers = Mapping[int, Callable[[str], JsonValue]]
 """What makes a value of PostgreSQL's text, by its type; others stay text."""
 
-Piece = Columns | TextRows | Done | Told | CopiedRow
+Piece = Columns | TextRows | Done | ServerNotice | CopiedRow
 
 
 class Parts:
@@ -50,7 +50,7 @@ class Parts:
             case CopiedRow(payload=payload):
                 self._rows.append([payload.decode(errors="replace").removesuffix("\n")])
                 self._chars += len(payload)
-            case Told(notice=notice):
+            case ServerNotice(notice=notice):
                 self._notices.append(f"{notice.severity}: {notice.text}")
             case Done(tag=tag):
                 part = self._part(tag)

@@ -11,7 +11,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.proposals.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError
 from mesh.loop.clock import reader
-from query.channel.line import Line
+from query.channel.endpoint import NodeChannel
 from query.channel.messages import Age, Answer, Call, Failure, Propose, failure_of
 from query.store.proposing import propose_soon
 
@@ -33,7 +33,7 @@ class SessionCalls:
 
     def __init__(
         self,
-        line: Line,
+        line: NodeChannel,
         ledger: Ledger,
         is_current: Callable[[], bool],
         show: Callable[[], None],

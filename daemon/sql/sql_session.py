@@ -22,14 +22,14 @@ from query.pgwire.client_protocol import (
     Event,
     Failed,
     Ready,
+    ServerNotice,
     TextRow,
     TextRows,
-    Told,
 )
 
 RECEIVED_BYTES_MAX = 64 * 1024
 
-Said = Columns | TextRows | CopiedRow | Told | Done | SqlError
+Said = Columns | TextRows | CopiedRow | ServerNotice | Done | SqlError
 """A piece of an answer. An error is one, too: what came before it, and what follows, counts all the same."""
 
 

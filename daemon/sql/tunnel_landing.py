@@ -1,4 +1,4 @@
-"""A trusted node's end of the database tunnel from hosted nodes (`daemon.sql.guest_tunnel`).
+"""A trusted node's end of the database tunnel from hosted nodes (`daemon.sql.untrusted_tunnel`).
 
 A hosted node may log in only as the role of an app that is assigned to it. The tunnel leads to the SQL port by TCP,
 never to the Unix socket, so the database still asks for that role's password.
@@ -16,8 +16,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_state import LedgerState
-from daemon.sql.guest_tunnel import BAD_STARTUP, CANCEL_REQUEST, FULL, KIND, ROLE_REFUSED, SESSIONS_MAX
 from daemon.sql.replica_secrets import role_of
+from daemon.sql.untrusted_tunnel import BAD_STARTUP, CANCEL_REQUEST, FULL, KIND, ROLE_REFUSED, SESSIONS_MAX
 from mesh.errors import ExhaustedError, FreecloudError, RefusedError, UnavailableError, UsageError
 from mesh.http.streams import BROKEN, SocketByteStream, join_streams
 from mesh.names import NodeId, Role

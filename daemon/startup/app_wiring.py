@@ -18,10 +18,10 @@ from daemon.apps.domains.service import Domains
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
-from daemon.cluster.handover import Succession
+from daemon.cluster.handover import VoterHandover
 from daemon.cluster.leaders_clock import LeadersClock
 from daemon.cluster.own_record import OwnRecord
-from daemon.cluster.shutdown import Parting
+from daemon.cluster.shutdown import Shutdown
 from daemon.config.config import is_loopback, split_address
 from daemon.config.listeners import trio_listener
 from daemon.config.serving_limits import FOR_OWNER, for_api, for_archives, for_replicas, hit_in_ingress
@@ -29,8 +29,8 @@ from daemon.config.tls import ApiTls
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
 from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.edge.untrusted.remote_apps import RemoteApps
-from daemon.edge.untrusted.sponsoring import Sponsoring
 from daemon.files.cdn.service import Cdn
 from daemon.files.remotes.service import RemoteService
 from daemon.files.s3.service import S3Service, with_buckets
@@ -55,7 +55,7 @@ from daemon.sql.sql_access import SQL_TLS, here, owners_password
 from daemon.sql.sql_salt import SqlSalt
 from daemon.sql.tunnel_landing import TunnelLanding
 from daemon.startup.mesh_side import MeshSide
-from daemon.startup.storage_wiring import Filing
+from daemon.startup.storage_wiring import StorageServices
 from daemon.startup.tracing import follow_destinations
 from mesh.http.asgi import serve_asgi
 from mesh.http.messages import HttpRefused
@@ -63,18 +63,18 @@ from mesh.job import Jobs
 from mesh.loop.allocator import memory_in_use
 from mesh.names import NodeId
 from mesh.peers.link_report import register_link_report
-from query.store.upkeep import Upkeep
+from query.store.maintenance import StoreMaintenance
 from scheduler.agent.runner import Runner, RunnerConfig, folders_under
 from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.transfer import BundleExchange
-from scheduler.ingress.detour import register_detour, way_round
 from scheduler.ingress.factors import cost_factors
-from scheduler.ingress.following import RouteFollower
-from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.route_watcher import RouteWatcher
 from scheduler.ingress.routes import RouteTable
+from scheduler.ingress.tunnel_forwarding import register_detour, way_round
+from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
 from scheduler.runtimes.process import ProcessRuntime
@@ -86,7 +86,7 @@ READMISSION_S = 10.0
 """A node that waits to be readmitted leaves HTTP requests queued for this long, and then answers them with 503."""
 
 
-class Serving:
+class AppServices:
     """The parts that apps and people need, on one start of a node. Made once; nothing runs before it is started."""
 
     def __init__(self, mesh: MeshSide, confinement: Confinement) -> None:
@@ -100,7 +100,7 @@ class Serving:
         self._ingress_runs = self._runs_apps = False
         self._make_apps()
         self._make_ingress()
-        self._storage = Filing(
+        self._storage = StorageServices(
             self._me,
             mesh.home,
             ledger=mesh.ledger,
@@ -117,7 +117,7 @@ class Serving:
             note=mesh.events.add,
             is_first_start=mesh.boot_counter == 1,
         )
-        self._sponsoring = Sponsoring(
+        self._untrusted_peers = UntrustedPeers(
             self._me,
             mesh.ledger,
             mesh.peers,
@@ -133,7 +133,7 @@ class Serving:
         self._core = self._make_core()
         self._make_features()
         self._api = Api(self._make_services(mesh))
-        self.parting = Parting(
+        self.shutdown = Shutdown(
             ledger=mesh.ledger,
             gossip=mesh.gossip,
             runner=self._runner,
@@ -193,7 +193,7 @@ class Serving:
             nursery.start_soon(self._start_ingress_late, nursery)
         await nursery.start(self._storage.run)
         self._start_features()
-        nursery.start_soon(self._sponsoring.run)
+        nursery.start_soon(self._untrusted_peers.run)
         nursery.start_soon(self._api.watch_members)
         nursery.start_soon(self._core.vault_key.run)
         listeners = self._mesh.listeners
@@ -209,12 +209,12 @@ class Serving:
         self._mesh.refusals.ask_reached(self._ingress.reached)
         self._mesh.refusals.ask_reached(lambda: dict(self._runner.statistics().reached))
         unix = await nursery.start(partial(serve_asgi, limits=FOR_OWNER), self._api, [trio_listener(listeners.unix)])
-        self.parting.servers += [server, unix, await nursery.start(self._s3.run, listeners.s3)]
+        self.shutdown.servers += [server, unix, await nursery.start(self._s3.run, listeners.s3)]
         nursery.start_soon(self._database.run)
         self._mesh.refusals.ask(lambda: {"password": self._database.statistics().wrong_passwords})
         self._mesh.refusals.ask_limits(self._database.limits_hit)
         self._mesh.refusals.ask_reached(self._database.limits_reached)
-        nursery.start_soon(Upkeep(self._mesh.store).run)
+        nursery.start_soon(StoreMaintenance(self._mesh.store).run)
         nursery.start_soon(self._headroom.watch, self._mesh.ledger)
         nursery.start_soon(self._mesh.refusals.watch)
 
@@ -305,7 +305,7 @@ class Serving:
         register_detour(mesh.server, mesh.peers, self._local)
         register_link_report(mesh.server, mesh.peers)
         self._ingress.set_wake(self._sleep.wake_for_request)
-        self._routes = RouteFollower(
+        self._routes = RouteWatcher(
             self._me,
             mesh.ledger,
             mesh.views,
@@ -409,7 +409,7 @@ class Serving:
             tasks=mesh.tasks,
             is_ending=mesh.is_ending,
             started_at=trio.current_time(),
-            untrusted_state=self._sponsoring.state,
+            untrusted_state=self._untrusted_peers.state,
         )
 
     def _make_features(self) -> None:
@@ -460,7 +460,7 @@ class Serving:
             own_record=self._own,
             groups=mesh.groups,
             group_recovery=mesh.group_recovery,
-            succession=Succession(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
+            succession=VoterHandover(mesh.ledger, mesh.peers, mesh.server, mesh.pulse),
             keeper=self._keeper,
             bundles=self._bundles,
             bundle_exchange=self._exchange,
@@ -482,7 +482,7 @@ class Serving:
             expirer=self._storage.expirer,
             rekey=self._storage.rekey,
             reclaim=self._storage.reclaim,
-            sponsoring=self._sponsoring,
+            sponsoring=self._untrusted_peers,
             sleep=self._sleep,
             guest_copies=self._storage.guest_copies,
             jobs=self._jobs,

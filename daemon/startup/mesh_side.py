@@ -9,7 +9,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.discovery.address_book import AddressBook
 from daemon.cluster.views import MemberViews
@@ -53,7 +53,7 @@ class MeshSide:
     shards_key: bytes  # outlives a reset of the Raft state, because the node may have the last copy of a shard
     events: EventLog
     refusals: Refusals
-    pulse: Pulse
+    pulse: ChangeSignal
     tasks: BackgroundTasks
     rng: random.Random
     not_named: Callable[[], str]

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.fsm.parts import RestingPart
+from consensus.fsm.parts import ClosablePart
 from consensus.groups.directory import GroupRecord
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
@@ -27,16 +27,16 @@ from consensus.log.disk import RealDisk
 from consensus.log.log_store import LogStore
 from consensus.log.snapshot_store import SnapshotStore
 from consensus.timing import TIMINGS
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.discovery.relocation import AddressChanged, watch_addresses
-from daemon.cluster.eviction import Hearsay
+from daemon.cluster.eviction import EvictionReports
 from daemon.cluster.fencing import NotTrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
-from daemon.cluster.join_handler import Desk, secret_handler
+from daemon.cluster.join_handler import JoinHandler, secret_handler
 from daemon.cluster.joining import belong, identity_of, renamed_notice
-from daemon.cluster.ledger_sync import InStep
+from daemon.cluster.ledger_sync import LedgerSync
 from daemon.cluster.membership import MeshFile, others_in, trusted_peers
 from daemon.cluster.registration import MEMORY_GONE, Registration
 from daemon.cluster.rejoin import portrait_of
@@ -52,12 +52,12 @@ from daemon.local.events import EventLog
 from daemon.local.log import Journal
 from daemon.local.ready import Ready, say
 from daemon.local.refusals import Refusals
-from daemon.monitoring.events.ledger_events import LedgerStory
+from daemon.monitoring.events.ledger_events import LedgerEvents
 from daemon.secrets.bucket_keys import reseal
 from daemon.secrets.keys import GOSSIP, KeyHolder, new_generation
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.version import FEATURE_LEVEL, VERSION
-from gossip.seal import GossipKey, KeyRing
+from gossip.encryption import GossipKey, KeyRing
 from gossip.service import Gossip, GossipConfig
 from mesh.errors import FencedError, FreecloudError
 from mesh.link.hello import Hello
@@ -71,7 +71,7 @@ from storage.index.index_rules import PART, part_of
 from storage.index.index_tables import open_index
 
 if TYPE_CHECKING:
-    from daemon.startup.app_wiring import Serving
+    from daemon.startup.app_wiring import AppServices
 
 FOUND_S = 10.0
 """To make a mesh of one."""
@@ -95,7 +95,7 @@ class Node:
         self._refusals = Refusals(self._events.add)
         self._story = [story] if story else []
         self._renamed = ""
-        self._pulse = Pulse()
+        self._pulse = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
         self._leaving = Leaving.FOR_GOOD
@@ -104,7 +104,7 @@ class Node:
 
     async def run(self, learned: dict[NodeId, str]) -> None:
         """Everything, in the order in which it can be: memory, mesh, agreement, apps, API. See `AddressBook`."""
-        await self._open_memory()
+        await self._open_state()
         self._make_mesh()
         self._make_ledger(learned)
         self._make_groups()
@@ -127,18 +127,18 @@ class Node:
                 await serving.start_apps(nursery)
             await serving.start_api(nursery)
             await self._registration.wait(self._ledger, self._ready.waits)
-            self._ledger_story.begin()
+            self._ledger_events.begin()
             if not self._stop.is_set():
                 self._tell_ready(serving)
             await self._stop.wait()
-            await serving.parting.say_goodbye(self._leaving)
+            await serving.shutdown.say_goodbye(self._leaving)
             nursery.cancel_scope.cancel()
         if self._failure is not None:
             raise self._failure
 
     # --- memory and membership ------------------------------------------------------------------------------
 
-    async def _open_memory(self) -> None:
+    async def _open_state(self) -> None:
         """The log, this start's number, and the mesh that this home belongs to."""
         home = self._home
         self._log = await trio.to_thread.run_sync(
@@ -193,7 +193,7 @@ class Node:
             self._hello,
             rng=self._rng,
             on_stranger=self._on_stranger,
-            on_last_word=lambda node_id, word: self._hearsay.take(node_id, word),
+            on_last_word=lambda node_id, word: self._eviction_reports.take(node_id, word),
             config=for_links(self._config.limits),
             handshakes=for_handshakes(self._config.limits),
         )
@@ -252,7 +252,7 @@ class Node:
     # --- agreement ------------------------------------------------------------------------------------------
 
     def _make_ledger(self, learned: dict[NodeId, str]) -> None:
-        self._ledger_story = LedgerStory(self._events.add, wall_ms())
+        self._ledger_events = LedgerEvents(self._events.add, wall_ms())
         self._ledger = Ledger(
             self.identity.node_id,
             self._mesh_id,
@@ -269,15 +269,17 @@ class Node:
             contacts=[member.node_id for member in self._belongs.members if member.trusted] if self._belongs else (),
             config=self._timing.apply(for_ledger(self._config.limits)),
             doubt=self._registration.doubt,
-            state=self._ledger_story.new_state([self._index, self._store]),
+            state=self._ledger_events.new_state([self._index, self._store]),
         )
         self._refusals.ask_limits(lambda: {"limit.loop-lag": self._ledger.statistics().stood_still})
         self._refusals.ask_reached(lambda: self._ledger.status().reached)
-        self._peers.desk = Desk(self._ledger, self.identity, self._keys)
+        self._peers.desk = JoinHandler(self._ledger, self.identity, self._keys)
         self._peers.by_secret = secret_handler(self._ledger, self.identity, self._config.join_key)
-        self._hearsay = Hearsay(self._ledger, self._trust, self._registration.standing, self._stop_with)
+        self._eviction_reports = EvictionReports(
+            self._ledger, self._trust, self._registration.standing, self._stop_with
+        )
         self._secrets = SealedSecrets(self._ledger, self._keys)
-        self._in_step = InStep(
+        self._ledger_sync = LedgerSync(
             identity=self.identity,
             home=self._home,
             trust=self._trust,
@@ -320,7 +322,7 @@ class Node:
             self._groups, self._ledger, self._peers, self._server, is_copy=lambda: registration.doubt.doubted
         )
 
-    def _open_index(self, record: GroupRecord) -> RestingPart:
+    def _open_index(self, record: GroupRecord) -> ClosablePart:
         name = part_of(record.slot)
         return open_index(self._home.parts / name, self._part_key(name), name=name, has_others=self._has_others)
 
@@ -331,10 +333,10 @@ class Node:
         await nursery.start(self._ledger.run)
         if self._founding:
             await self._found(trio.current_time() + FOUND_S)
-        self._in_step.apply()
-        nursery.start_soon(self._in_step.follow_ledger)
-        nursery.start_soon(self._in_step.follow_gossip)
-        nursery.start_soon(self._in_step.keep_mesh_file)
+        self._ledger_sync.apply()
+        nursery.start_soon(self._ledger_sync.follow_ledger)
+        nursery.start_soon(self._ledger_sync.follow_gossip)
+        nursery.start_soon(self._ledger_sync.keep_mesh_file)
         nursery.start_soon(self._registration.run, self._ledger, self._pulse, self._stop_with)
         nursery.start_soon(self._duties.run)
         await nursery.start(self._groups.run)
@@ -355,20 +357,20 @@ class Node:
     def _follow_addresses(self, nursery: trio.Nursery) -> None:
         listen, known = self._listeners.addresses["mesh"], self._belongs.members if self._belongs else ()
         self._tasks.start(
-            "LAN discovery", partial(self._in_step.search_lan, self._config, self._mesh_id, listen, known)
+            "LAN discovery", partial(self._ledger_sync.search_lan, self._config, self._mesh_id, listen, known)
         )
         nursery.start_soon(watch_addresses, self._config, self._home, self._stop_with)
 
     def _reach_out(self) -> None:
         """Whoever decides names this start, or tells that it was removed; any member may hear another start of it."""
-        self._in_step.addresses.resume(self._belongs.members if self._belongs else ())
+        self._ledger_sync.addresses.resume(self._belongs.members if self._belongs else ())
         voters = () if self._registration.is_unsure else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
             self._peers.reach(node_id)
 
     # --- apps and the API -----------------------------------------------------------------------------------
 
-    async def _prepare_serving(self) -> Serving:
+    async def _prepare_serving(self) -> AppServices:
         """All that `daemon.startup.app_wiring` wires, loaded beside the tasks that run already: the others get their
         answers.
         """
@@ -376,7 +378,7 @@ class Node:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._find_confinement)
             await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.app_wiring")
-        from daemon.startup.app_wiring import Serving
+        from daemon.startup.app_wiring import AppServices
         from daemon.startup.mesh_side import MeshSide
 
         mesh = MeshSide(
@@ -391,7 +393,7 @@ class Node:
             gossip=self._gossip,
             views=self._views,
             ledger=self._ledger,
-            address_book=self._in_step.addresses,
+            address_book=self._ledger_sync.addresses,
             groups=self._groups,
             group_recovery=self._group_recovery,
             keys=self._keys,
@@ -408,7 +410,7 @@ class Node:
             stop=self._end,
             is_ending=self._stop.is_set,
         )
-        serving = Serving(mesh, self._confinement)
+        serving = AppServices(mesh, self._confinement)
         self._server.complete()
         return serving
 
@@ -419,7 +421,7 @@ class Node:
         for line in self._confinement.report.log_lines():
             self._events.add("node.sandbox", line)
 
-    async def _take_part_once_named(self, serving: Serving, nursery: trio.Nursery) -> None:
+    async def _take_part_once_named(self, serving: AppServices, nursery: trio.Nursery) -> None:
         """Be seen by the others, and run what belongs here, when no other start of this node can be meant."""
         await self._registration.named.wait()
         await nursery.start(self._gossip.run, self._listeners.gossip)
@@ -427,7 +429,7 @@ class Node:
 
     # --- beginning and end ----------------------------------------------------------------------------------
 
-    def _tell_ready(self, serving: Serving) -> None:
+    def _tell_ready(self, serving: AppServices) -> None:
         notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
         notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.gateway_notices()]
         if notice := self._registration.notice():

@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.consistency_checks import ConsistencyChecker
 from consensus.fsm.parts import StoredPart
 from consensus.groups.service import Groups
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms, when
 from daemon.cluster.membership import LIED
 from daemon.cluster.views import with_names
@@ -30,23 +30,23 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from storage.chunks.compaction import Compaction
-from storage.chunks.lazy_store import RESERVE_BYTES, Shelf
+from storage.chunks.lazy_store import RESERVE_BYTES, LazyChunkStore
 from storage.index.indexes import Indexes
-from storage.maintenance.audit import Census
-from storage.maintenance.backlog import Debts
+from storage.maintenance.audit import ReplicaAudit
+from storage.maintenance.backlog import RepairBacklog
 from storage.maintenance.expiry import Expirer
-from storage.maintenance.guest_copies import GuestCopies
-from storage.maintenance.rebalance import Moves
+from storage.maintenance.rebalance import PartitionMover
 from storage.maintenance.reclaim import Reclaim
 from storage.maintenance.rekey import Rekey
-from storage.maintenance.repair import Upkeep
+from storage.maintenance.repair import RepairWorker
 from storage.maintenance.scrub import Scrub
+from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.objects import Objects
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
-from storage.replication.capacity import MIB, Offering
+from storage.replication.capacity import MIB, CapacityReporter
 from storage.replication.placement import (
-    Places,
+    ChunkPlacement,
     guests_in,
     has_newcomers,
     is_diskless,
@@ -55,7 +55,7 @@ from storage.replication.placement import (
     reserves_in,
 )
 from storage.replication.redundancy import Redundancy
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 PROPOSE_S = 10.0
@@ -63,7 +63,7 @@ PROPOSE_S = 10.0
 HERE = (MemberState.ALIVE, MemberState.SUSPECT)
 
 
-class Filing:
+class StorageServices:
     """The parts of it, on one start of a node. Made once the ledger is there."""
 
     def __init__(
@@ -80,7 +80,7 @@ class Filing:
         check_copy: Callable[[], None],
         free_bytes: Callable[[], int],
         limits: NodeLimits,
-        pulse: Pulse,
+        pulse: ChangeSignal,
         jobs: Jobs,
         note: Callable[[str, str], None],
         is_first_start: bool,
@@ -92,9 +92,9 @@ class Filing:
         self._check_copy = check_copy
         self._free_bytes = free_bytes
         self._known = (-1, -1, frozenset[NodeId]())  # the state's version and the lost nodes that `_places` is for
-        self._places = Places(None, ())
+        self._places = ChunkPlacement(None, ())
         self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
-        self.chunks = Shelf(home.chunks)
+        self.chunks = LazyChunkStore(home.chunks)
         self.copies = self._make_copies(peers, server)
         keys = SealedBucketKeys(ledger, secrets)
         uploads = Uploads(peers, server, members=self._trusted, boottime=boottime, is_first_start=is_first_start)
@@ -109,15 +109,15 @@ class Filing:
         self.census = self._make_census(peers, jobs)
         self.guest_copies = self._make_guest_copies(peers, limits.untrusted_audit_interval_s, pulse, jobs)
         self._moves = self._make_moves(throttle, pulse, jobs)
-        self.debts = Debts(peers, server, self.upkeep, self._moves)
-        self._offering = Offering(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
+        self.debts = RepairBacklog(peers, server, self.upkeep, self._moves)
+        self._offering = CapacityReporter(me, ledger, self.chunks, free_bytes=self._room_bytes, wait=pulse.reader())
         self._scrub = Scrub(self.chunks, self.copies, jobs, note)
-        self._checks = PartChecks(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
+        self._checks = ConsistencyChecker(me, ledger, peers, server, diverged=self._part_diverged, groups=groups)
         self._compaction = Compaction(self.chunks, jobs)
         self.reclaim = Reclaim(self.chunks, self.files, self.upkeep, self._compaction, self._room_bytes)
 
-    def _make_copies(self, peers: Peers, server: RpcServer) -> Copies:
-        return Copies(
+    def _make_copies(self, peers: Peers, server: RpcServer) -> ChunkReplicator:
+        return ChunkReplicator(
             self._me,
             self.chunks,
             peers,
@@ -128,13 +128,13 @@ class Filing:
             check_copy=self._check_copy,
         )
 
-    def _make_census(self, peers: Peers, jobs: Jobs) -> Census:
+    def _make_census(self, peers: Peers, jobs: Jobs) -> ReplicaAudit:
         def starts(*, trusted: bool) -> dict[NodeId, bytes]:
             state = self._ledger.state
             members = [each for each in state.active_members().values() if not is_diskless(state, each.node_id)]
             return {each.node_id: each.boot.nonce for each in members if each.trusted is trusted}
 
-        return Census(
+        return ReplicaAudit(
             self.files,
             self.copies,
             peers,
@@ -146,8 +146,8 @@ class Filing:
             note=self._note,
         )
 
-    def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Upkeep:
-        return Upkeep(
+    def _make_upkeep(self, uploads: Uploads, throttle: Throttle, pulse: ChangeSignal, jobs: Jobs) -> RepairWorker:
+        return RepairWorker(
             self._me,
             self.chunks,
             self.copies,
@@ -162,8 +162,8 @@ class Filing:
             present=lambda: frozenset((each, self._ledger.state.members[each].boot.nonce) for each in self._here()),
         )
 
-    def _make_moves(self, throttle: Throttle, pulse: Pulse, jobs: Jobs) -> Moves:
-        return Moves(
+    def _make_moves(self, throttle: Throttle, pulse: ChangeSignal, jobs: Jobs) -> PartitionMover:
+        return PartitionMover(
             self._me,
             self.chunks,
             self.copies,
@@ -175,8 +175,8 @@ class Filing:
             note=self._note,
         )
 
-    def _make_guest_copies(self, peers: Peers, every_s: float, pulse: Pulse, jobs: Jobs) -> GuestCopies:
-        return GuestCopies(
+    def _make_guest_copies(self, peers: Peers, every_s: float, pulse: ChangeSignal, jobs: Jobs) -> UntrustedCopies:
+        return UntrustedCopies(
             self._me,
             self.chunks,
             peers,
@@ -228,14 +228,14 @@ class Filing:
     async def _refresh(self, deadline: float) -> None:
         await self._ledger.read_barrier(deadline=deadline)
 
-    def places(self) -> Places:
+    def places(self) -> ChunkPlacement:
         """Who holds what, as this node's copy of the ledger has it now."""
         state = self._ledger.state
         lost = self._redundancy.lost()
         known = (state.members_at, state.news, lost)
         if known != self._known:  # it is asked for each chunk
             nodes = others_in(state), guests_in(state), reserves_in(state, lost)
-            self._places = Places(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
+            self._places = ChunkPlacement(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
             self._known = known
         return self._places
 

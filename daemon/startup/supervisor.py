@@ -16,7 +16,7 @@ from daemon.cluster.membership import guest_in, others_in
 from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
 from daemon.config.config import Config
 from daemon.config.home import Home, HomeLock
-from daemon.config.listeners import GuestListeners, as_advertised, open_guest_listeners, open_listeners
+from daemon.config.listeners import UntrustedListeners, as_advertised, open_guest_listeners, open_listeners
 from daemon.config.ownership import check_owner
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS
 from daemon.local.ready import Ready, say
@@ -136,12 +136,12 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
     known = guest_in(home)
     listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
     try:
-        if isinstance(listeners, GuestListeners):
-            from daemon.edge.untrusted.guest import Guest
+        if isinstance(listeners, UntrustedListeners):
+            from daemon.edge.untrusted.node import UntrustedNode
 
             assert known is not None, "they are a guest's"
             forget_beginnings(home)
-            await Guest(config, home, listeners, ready, known).run()
+            await UntrustedNode(config, home, listeners, ready, known).run()
         else:
             from daemon.startup.node import Node
 

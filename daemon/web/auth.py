@@ -17,7 +17,7 @@ from consensus.ledger.records import ApiToken
 from daemon.documents.credentials import Scope
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, RefusedError
-from mesh.security.auth_throttle import Guesses
+from mesh.security.auth_throttle import AuthThrottle
 from mesh.security.handshake_limits import source_of
 
 SCOPES: tuple[Scope, ...] = ("read", "deploy", "data", "admin")
@@ -69,7 +69,7 @@ class Throttle:
     """
 
     def __init__(self, failures_max: int) -> None:
-        self._guesses = Guesses(failures_max, pause_s_max=PAUSE_S_MAX, remembered_max=ADDRESSES_REMEMBERED_MAX)
+        self._guesses = AuthThrottle(failures_max, pause_s_max=PAUSE_S_MAX, remembered_max=ADDRESSES_REMEMBERED_MAX)
 
     def failed(self, address: str, now: float, what: str = "API tokens") -> None:
         """A wrong token came from there; raises ExhaustedError while this address has to wait."""

@@ -40,7 +40,7 @@ FEW = 6
 """Connections that a browser opens. An address with no more than this loses only idle ones to memory pressure."""
 
 
-class Visitor:
+class AdmittedConnection:
     """The admission record of one accepted connection. Cancelling `scope` evicts the connection."""
 
     __slots__ = ("address", "connection", "has_left", "scope")
@@ -65,10 +65,12 @@ class Admission:
         self._limits = limits
         self._refused = refused
         self._by_address: Counter[str] = Counter()
-        self._staying_of: dict[str, dict[Visitor, None]] = {}  # by address, oldest first; omits the address ""
+        self._staying_of: dict[
+            str, dict[AdmittedConnection, None]
+        ] = {}  # by address, oldest first; omits the address ""
         self._greediest = ""  # the busiest address among those admitted or examined; a full scan is too slow
         self._descriptors: _Descriptors | None = None
-        self.staying: OrderedDict[Visitor, None] = OrderedDict()
+        self.staying: OrderedDict[AdmittedConnection, None] = OrderedDict()
         """The connections that have not been evicted, least recently examined first."""
         self.open = 0
         self.turned_away = 0
@@ -84,7 +86,7 @@ class Admission:
         finally:
             shared.doors.remove(self)
 
-    def enter(self, address: str, descriptor: int) -> Visitor | None:
+    def enter(self, address: str, descriptor: int) -> AdmittedConnection | None:
         """Admit a connection, evicting another if needed, or return None. The address "" has no per-address limit."""
         limits, has = self._limits, self._by_address[address] if address else 0
         if has >= limits.connections_an_address_max:
@@ -95,7 +97,7 @@ class Admission:
             self.turn_away("limit.connections")
         else:
             self._spare_memory()
-            visitor = Visitor(address)
+            visitor = AdmittedConnection(address)
             self.staying[visitor] = None
             self._by_address[address] += 1
             if address:
@@ -105,7 +107,7 @@ class Admission:
             return visitor
         return None
 
-    def leave(self, visitor: Visitor) -> None:
+    def leave(self, visitor: AdmittedConnection) -> None:
         """Stop counting a connection, which is closed or detached. A second call does nothing."""
         if visitor.has_left:
             return
@@ -159,12 +161,12 @@ class Admission:
         if self._staying_count(address) > self._staying_count(self._greediest):
             self._greediest = address
 
-    def _cut(self, visitor: Visitor, code: str) -> None:
+    def _cut(self, visitor: AdmittedConnection, code: str) -> None:
         self._part_with(visitor)
         self._refused[code] += 1
         visitor.scope.cancel()
 
-    def _part_with(self, visitor: Visitor) -> None:
+    def _part_with(self, visitor: AdmittedConnection) -> None:
         self.staying.pop(visitor, None)
         if (same := self._staying_of.get(visitor.address)) is not None:
             same.pop(visitor, None)

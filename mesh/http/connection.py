@@ -13,13 +13,22 @@ from dataclasses import dataclass, field
 
 import trio
 
-from mesh.http.exchange import Exchange, Handler, Underway, date, linger, see_off, send_bounded
+from mesh.http.exchange import Exchange, FastPathRequest, Handler, date, linger, see_off, send_bounded
 from mesh.http.http1 import RequestReader
 from mesh.http.limits import HttpLimits
-from mesh.http.messages import AnswerFields, Endpoints, HttpRefused, PeerGone, RequestHead, Signal, StoppedReading, Via
+from mesh.http.messages import (
+    Endpoints,
+    HttpRefused,
+    PeerGone,
+    RequestHead,
+    ResponseFields,
+    Signal,
+    StoppedReading,
+    Via,
+)
+from mesh.http.penalty_queue import COSTLY_TURNS, REFUSED_TURNS, UNWELCOME, PenaltyQueue
 from mesh.http.reactor import ReactorStream
 from mesh.http.responses import BadAnswer, ResponseWriter, refusal, whole_answer
-from mesh.http.slow_lane import COSTLY_TURNS, REFUSED_TURNS, UNWELCOME, SlowLane
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream
 from mesh.http.visitors import counted_address, visitor_endpoints
 from mesh.loop import clock
@@ -33,7 +42,7 @@ SHORTCUT_S = 1.0
 REQUEST_BYTES = 1024
 """The assumed size of a request, used to estimate a client's pipelining depth from its unread bytes."""
 
-Shortcut = Callable[["HttpConnection", RequestHead], Underway | None]
+Shortcut = Callable[["HttpConnection", RequestHead], FastPathRequest | None]
 """A fast-path callback that accepts a bodyless request, or returns None to leave it to the handler.
 
 It responds later through `HttpConnection.answer`.
@@ -66,7 +75,7 @@ class HttpConnection:
         lane: The server's penalty queue, which throttles expensive clients.
         overdue: A second penalty queue for header timeouts, which come in thousands and would fill the first.
         address: The client address that penalties apply to; "" for none.
-        detach: See `Carrier.detach`.
+        detach: See `ExchangeConnection.detach`.
     """
 
     def __init__(
@@ -78,8 +87,8 @@ class HttpConnection:
         counts: Counts,
         shortcut: Shortcut | None = None,
         *,
-        lane: SlowLane,
-        overdue: SlowLane,
+        lane: PenaltyQueue,
+        overdue: PenaltyQueue,
         address: str,
         detach: Callable[[], None] = lambda: None,
     ) -> None:
@@ -101,7 +110,7 @@ class HttpConnection:
         self._resting: ReactorStream | None = None
         self._shortcut = shortcut
         self._request: RequestHead | None = None  # read while the task was parked
-        self._underway: Underway | None = None
+        self._underway: FastPathRequest | None = None
         self._exchange: Exchange | None = None  # the request being handled
         self.draining = False
         self._lingers = False
@@ -129,7 +138,7 @@ class HttpConnection:
         is_sending = isinstance(self._stream, ReactorStream) and bool(self._stream.unsent)
         return self._request is None and self._underway is None and not is_sending
 
-    async def take_turn(self, lane: SlowLane | None = None) -> None:
+    async def take_turn(self, lane: PenaltyQueue | None = None) -> None:
         """Wait in the penalty queue, or in `lane` if given. The connection can be evicted while it waits.
 
         Raises:
@@ -361,7 +370,7 @@ class HttpConnection:
         """Whether the connection's task is still parked, so that the fast path still owns the request it accepted."""
         return self._resting is not None and self._resting.resting
 
-    def answer(self, status: int, fields: AnswerFields, body: bytes) -> None:
+    def answer(self, status: int, fields: ResponseFields, body: bytes) -> None:
         """Send the whole response to a fast-path GET. With headers, it must fit in `limits.SOON_BYTES_MAX`."""
         stream = self._resting
         assert stream is not None and self._underway is not None

@@ -24,9 +24,9 @@ from mesh.http.messages import (
     Signal,
     StoppedReading,
 )
+from mesh.http.penalty_queue import PAUSE_EVERY_BYTES
 from mesh.http.reactor import SWEEP_S, ReactorStream
 from mesh.http.responses import ResponseWriter, encode_fields, problem, refusal
-from mesh.http.slow_lane import PAUSE_EVERY_BYTES
 from mesh.http.streams import (
     BROKEN,
     ByteStream,
@@ -52,7 +52,7 @@ A chunk costs the same at any size, and one read may hold ten thousand, so small
 Handler = Callable[["Exchange"], Awaitable[None]]
 
 
-class Underway(Protocol):
+class FastPathRequest(Protocol):
     """A request that the fast path (`connection.Shortcut`) has accepted but not yet answered."""
 
     request: RequestHead
@@ -61,7 +61,7 @@ class Underway(Protocol):
         """Cancel the request, because its response is no longer wanted."""
 
 
-class Carrier(Protocol):
+class ExchangeConnection(Protocol):
     """The interface of a client connection that an `Exchange` uses."""
 
     endpoints: Endpoints
@@ -91,9 +91,11 @@ class Exchange:
     _pause_at = PAUSE_EVERY_BYTES
     _credit_s = 0.0  # how far the body was ahead of the minimum rate at `_asked_at`
 
-    def __init__(self, connection: Carrier, stream: ByteStream, reader: RequestReader, request: RequestHead) -> None:
+    def __init__(
+        self, connection: ExchangeConnection, stream: ByteStream, reader: RequestReader, request: RequestHead
+    ) -> None:
         self.request = request
-        self.underway: Underway | None = None
+        self.underway: FastPathRequest | None = None
         """Work that the fast path began for this request. It is cancelled unless the handler takes and clears it."""
         self.endpoints = connection.endpoints
         self.upgraded = False

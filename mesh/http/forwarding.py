@@ -12,7 +12,7 @@ import re
 from functools import lru_cache
 
 from mesh.dataclass import dataclass
-from mesh.http.messages import AnswerFields, Endpoints, Framing, Headers, RequestHead, ResponseHead, tokens_of
+from mesh.http.messages import Endpoints, Framing, Headers, RequestHead, ResponseFields, ResponseHead, tokens_of
 from mesh.http.prefixes import with_prefix
 from mesh.http.proxies import forwarded_fields
 from mesh.http.responses import HOP_BY_HOP, encode_lines, fields_of
@@ -104,14 +104,16 @@ def _proxy_prefix(forwarded: dict[bytes, bytes]) -> bytes:
     return prefix if _PLAIN_PATH.fullmatch(prefix) else b""
 
 
-def downstream_fields(response: ResponseHead) -> AnswerFields:
+def downstream_fields(response: ResponseHead) -> ResponseFields:
     """Return the upstream's response headers to send to the client. `ResponseWriter` adds the framing headers."""
     if response.onward is None:
         response.onward = fields_of(_passed_back(response))
     return response.onward
 
 
-def prefixed_fields(response: ResponseHead, request: RequestHead, endpoints: Endpoints, prefix: bytes) -> AnswerFields:
+def prefixed_fields(
+    response: ResponseHead, request: RequestHead, endpoints: Endpoints, prefix: bytes
+) -> ResponseFields:
     """Like `downstream_fields`, but keep redirects and cookies under the prefix that was cut off the request's path."""
     fields = downstream_fields(response)
     if not prefix or (b"location:" not in fields.lines and b"set-cookie:" not in fields.lines):

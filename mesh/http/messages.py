@@ -68,7 +68,7 @@ class RequestHead:
 
 
 @dataclass(slots=True)
-class AnswerFields:
+class ResponseFields:
     """Encoded response headers, without the framing and hop-by-hop headers that `ResponseWriter` writes itself."""
 
     lines: bytes  # each with its CRLF
@@ -77,7 +77,7 @@ class AnswerFields:
     dated: bool
 
 
-AnswerHeaders = Iterable[tuple[bytes, bytes]] | AnswerFields
+AnswerHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
 """The response headers that a handler passes: name-value pairs, or already encoded."""
 
 
@@ -92,7 +92,7 @@ class ResponseHead:
     framing: Framing
     content_length: int
     upgrade: bytes
-    onward: AnswerFields | None = None  # caches the headers that the proxy forwards
+    onward: ResponseFields | None = None  # caches the headers that the proxy forwards
 
     def header(self, name: bytes) -> bytes | None:
         return first_value(self.headers, name)

@@ -19,8 +19,8 @@ from math import inf
 
 import trio
 
+from mesh.http.batch_sizing import ROW_S, BatchSizer
 from mesh.http.limits import SOON_BYTES_MAX
-from mesh.http.rows import ROW_S, Rows
 from mesh.loop.clock import reader, whenever_readable
 from mesh.transports.tcp import TCP_NOTSENT_LOWAT
 
@@ -42,7 +42,7 @@ class Reactor:
         self._outgoing: list[ReactorStream] = []
         self._flusher: trio.lowlevel.Task | None = None  # flushes writes that are queued outside callbacks
         self._is_telling = False
-        self._rows = Rows(row_s)
+        self._rows = BatchSizer(row_s)
         self._clock = reader()
         self._sweep = trio.CancelScope()
         self.nearest = inf

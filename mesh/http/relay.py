@@ -57,7 +57,7 @@ class RelayLimits:
     http: HttpLimits = DEFAULT_LIMITS
 
 
-class Fate(Enum):
+class RelayStatus(Enum):
     """How a proxied request ended: served, or the stage at which the upstream failed."""
 
     SERVED = "served"
@@ -71,7 +71,7 @@ class Fate(Enum):
 class Outcome:
     """The result of one attempt to proxy a request to an upstream."""
 
-    fate: Fate
+    fate: RelayStatus
     status: int = 0
     bytes_sent: int = 0  # body bytes sent to the client
     answered_s: float = 0.0  # from the last write of the request to the response headers
@@ -170,7 +170,7 @@ class Upstream:
 class UpstreamFailed(Exception):
     """Ends a proxy attempt because the upstream failed. `relay` converts it to an `Outcome`."""
 
-    def __init__(self, fate: Fate, detail: str) -> None:
+    def __init__(self, fate: RelayStatus, detail: str) -> None:
         super().__init__(detail)
         self.fate = fate
         self.detail = detail
@@ -196,17 +196,17 @@ async def relay(
         HttpRefused: The client's request is invalid. The client's connection sends the error response.
         PeerGone: The client disconnected.
     """
-    relaying = _Relaying(exchange, upstream, body, limits, on_answer)
+    relaying = _RelayAttempt(exchange, upstream, body, limits, on_answer)
     upstream.reusable = False
     try:
         await relaying.run(address)
     except UpstreamFailed as error:
-        relaying.outcome.fate = Fate.BROKEN if exchange.started else error.fate
+        relaying.outcome.fate = RelayStatus.BROKEN if exchange.started else error.fate
         relaying.outcome.detail = error.detail
     return relaying.outcome
 
 
-class _Relaying:
+class _RelayAttempt:
     """One proxy attempt: sends the request to the upstream and streams the response back."""
 
     def __init__(
@@ -228,7 +228,7 @@ class _Relaying:
         self._all_sent = False
         self._prefix = b""
         self._client_fault: HttpRefused | PeerGone | None = None
-        self.outcome = Outcome(Fate.SERVED)
+        self.outcome = Outcome(RelayStatus.SERVED)
 
     async def run(self, address: Address) -> None:
         request, self._prefix = self._exchange.request, address.prefix
@@ -337,9 +337,11 @@ class _Relaying:
         deadline, failure = trio.current_time() + GATHER_S, None
         while self._reader.unread < length:
             if failure is not None or self._reader.ended:
-                raise UpstreamFailed(Fate.NO_ANSWER, "the app closed the connection before the end of its response")
+                raise UpstreamFailed(
+                    RelayStatus.NO_ANSWER, "the app closed the connection before the end of its response"
+                )
             failure = await self._read(deadline)
-            if failure is not None and failure.fate is Fate.TIMED_OUT:
+            if failure is not None and failure.fate is RelayStatus.TIMED_OUT:
                 return
 
     async def _stream_body(self) -> None:
@@ -360,7 +362,7 @@ class _Relaying:
         try:
             await self._fill(trio.current_time() + self._limits.idle_s)
         except UpstreamFailed as error:
-            if error.fate is Fate.TIMED_OUT:
+            if error.fate is RelayStatus.TIMED_OUT:
                 self._exchange.note_reached("http_stream_idle_s")
             raise
 
@@ -368,7 +370,7 @@ class _Relaying:
         try:
             return self._reader.next_body()
         except (HttpRefused, PeerGone) as error:  # wrapped, because these errors would blame the client
-            raise UpstreamFailed(Fate.BAD_ANSWER, str(error)) from error
+            raise UpstreamFailed(RelayStatus.BAD_ANSWER, str(error)) from error
 
     async def _next_head(self) -> ResponseHead:
         """Read the upstream's final response head, or a 101. Drop other 1xx responses: the proxy sends its own."""
@@ -377,16 +379,20 @@ class _Relaying:
             try:
                 head = self._reader.next_response(method)
             except (HttpRefused, PeerGone) as error:
-                raise UpstreamFailed(Fate.BAD_ANSWER, str(error)) from error
+                raise UpstreamFailed(RelayStatus.BAD_ANSWER, str(error)) from error
             if isinstance(head, ResponseHead):
                 if head.status == 101 and not passes_upgrade(self._exchange.request):
-                    raise UpstreamFailed(Fate.BAD_ANSWER, "the app switched protocols without an upgrade request")
+                    raise UpstreamFailed(
+                        RelayStatus.BAD_ANSWER, "the app switched protocols without an upgrade request"
+                    )
                 if head.status >= 200 or head.status == 101:
                     return head
                 if (hints := hints + 1) > HINTS_MAX:
-                    raise UpstreamFailed(Fate.BAD_ANSWER, f"the app sent more than {HINTS_MAX} informational responses")
+                    raise UpstreamFailed(
+                        RelayStatus.BAD_ANSWER, f"the app sent more than {HINTS_MAX} informational responses"
+                    )
             elif head is Signal.CLOSED:
-                raise UpstreamFailed(Fate.NO_ANSWER, "the app closed the connection without responding")
+                raise UpstreamFailed(RelayStatus.NO_ANSWER, "the app closed the connection without responding")
             elif self._is_sending:
                 await self._listen()
             else:
@@ -395,13 +401,13 @@ class _Relaying:
     async def _listen(self) -> None:
         """Read briefly from the upstream while the request is still being sent. A timeout is not an error yet."""
         failure = await self._read(trio.current_time() + WATCH_AFTER_S)
-        if failure is not None and failure.fate is not Fate.TIMED_OUT:
+        if failure is not None and failure.fate is not RelayStatus.TIMED_OUT:
             raise failure
 
     async def _fill(self, deadline: float) -> None:
         """Read once from the upstream. A slow read is cancelled if the client disconnects."""
         failure = await self._read(min(deadline, trio.current_time() + WATCH_AFTER_S))
-        if failure is not None and failure.fate is Fate.TIMED_OUT and trio.current_time() < deadline:
+        if failure is not None and failure.fate is RelayStatus.TIMED_OUT and trio.current_time() < deadline:
             read = partial(self._read, deadline)
             failure = await (while_waited_for(self._exchange, read) if self._all_sent else read())
         if failure is not None:
@@ -411,10 +417,10 @@ class _Relaying:
         try:
             piece = await receive_until(self._upstream.stream, self._limits.http.read_bytes, deadline)
         except BROKEN as error:
-            fate = Fate.BAD_ANSWER if self._reader.unread else Fate.NO_ANSWER
+            fate = RelayStatus.BAD_ANSWER if self._reader.unread else RelayStatus.NO_ANSWER
             return UpstreamFailed(fate, str(error) or "the app reset the connection")
         if piece is None:
-            return UpstreamFailed(Fate.TIMED_OUT, "the app did not respond in time")
+            return UpstreamFailed(RelayStatus.TIMED_OUT, "the app did not respond in time")
         self._reader.receive(bytes(piece))
         return None
 
@@ -424,9 +430,9 @@ class _Relaying:
         except BROKEN as error:
             if self._body.small:
                 return  # the upstream may have responded before it closed, so try to read first
-            raise UpstreamFailed(Fate.NO_ANSWER, str(error)) from error
+            raise UpstreamFailed(RelayStatus.NO_ANSWER, str(error)) from error
         if not taken:
-            raise UpstreamFailed(Fate.TIMED_OUT, "the app stopped reading the request")
+            raise UpstreamFailed(RelayStatus.TIMED_OUT, "the app stopped reading the request")
 
     async def _converse(self, head: ResponseHead) -> None:
         """Forward the 101 response, then copy bytes both ways until both sides finish."""

@@ -15,7 +15,7 @@ from http import HTTPStatus
 
 from mesh.errors import FailedError
 from mesh.http.head import REMEMBERED_BYTES_MAX, field_name
-from mesh.http.messages import AnswerFields, AnswerHeaders, Framing, Headers, HttpRefused, RequestHead, tokens_of
+from mesh.http.messages import AnswerHeaders, Framing, Headers, HttpRefused, RequestHead, ResponseFields, tokens_of
 
 HOP_BY_HOP = frozenset(
     (b"connection", b"keep-alive", b"proxy-connection", b"te", b"trailer", b"transfer-encoding", b"upgrade")
@@ -49,7 +49,7 @@ class ResponseWriter:
 
     def whole(self, status: int, headers: AnswerHeaders, body: bytes, *, date: bytes) -> bytes:
         """Serialise a complete response. Equivalent to `head`, `data` and `end`, including their errors, but faster."""
-        fields = headers if isinstance(headers, AnswerFields) else fields_of(headers)
+        fields = headers if isinstance(headers, ResponseFields) else fields_of(headers)
         plain = self._method == "GET" and status >= 200 and status not in (204, 304)
         if plain and self.keep_alive and not fields.close and fields.length in (None, len(body)):
             self.started = True
@@ -67,7 +67,7 @@ class ResponseWriter:
             BadAnswer: A header is invalid.
         """
         assert not self.started, "one response a request"
-        fields = headers if isinstance(headers, AnswerFields) else fields_of(headers)
+        fields = headers if isinstance(headers, ResponseFields) else fields_of(headers)
         lines, length = fields.lines, fields.length
         if fields.close:
             self.keep_alive = False
@@ -124,14 +124,14 @@ class ResponseWriter:
         return b""
 
 
-def whole_answer(status: int, fields: AnswerFields, date: bytes, body: bytes) -> bytes:
+def whole_answer(status: int, fields: ResponseFields, date: bytes, body: bytes) -> bytes:
     """Serialise a complete keep-alive response to a GET, giving the same bytes as `ResponseWriter`."""
     line = _STATUS_LINES.get(status) or f"HTTP/1.1 {status:03d} \r\n".encode()
     dated = b"" if fields.dated else b"date: %b\r\n" % date
     return b"%b%bcontent-length: %d\r\n%b\r\n%b" % (line, fields.lines, len(body), dated, body)
 
 
-def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> AnswerFields:
+def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> ResponseFields:
     """Encode an application's response headers, dropping hop-by-hop ones. Recent results are cached.
 
     Raises:
@@ -146,7 +146,7 @@ def fields_of(headers: Iterable[tuple[bytes, bytes]]) -> AnswerFields:
 
 
 @lru_cache(maxsize=256)
-def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> AnswerFields:
+def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> ResponseFields:
     fields: list[tuple[bytes, bytes]] = []
     length: int | None = None
     close = False
@@ -163,7 +163,7 @@ def _read_fields(headers: tuple[tuple[bytes, bytes], ...]) -> AnswerFields:
             fields.append((name, value))
         elif name == b"connection":
             close = close or b"close" in tokens_of([(name, value)], name)
-    return AnswerFields(encode_lines(fields), length, close, any(name == b"date" for name, _ in fields))
+    return ResponseFields(encode_lines(fields), length, close, any(name == b"date" for name, _ in fields))
 
 
 def encode_lines(fields: Headers) -> bytes:

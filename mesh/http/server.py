@@ -16,15 +16,15 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
-from mesh.http.admission import Admission, Visitor
+from mesh.http.admission import Admission, AdmittedConnection
 from mesh.http.backlog import Backlog
 from mesh.http.connection import Counts, HttpConnection, Shortcut
-from mesh.http.exchange import Exchange, Handler, Underway
+from mesh.http.exchange import Exchange, FastPathRequest, Handler
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Endpoints, HttpRefused, RequestHead, Via
+from mesh.http.penalty_queue import PenaltyQueue
 from mesh.http.proxies import is_within
 from mesh.http.reactor import Reactor, reacting
-from mesh.http.slow_lane import SlowLane
 from mesh.http.streams import ByteStream, SocketByteStream, TlsStream, endpoints_of
 from mesh.http.tls_choice import ChooseContext, choose_context, is_local_plain
 from mesh.http.visitors import counted_address, is_private
@@ -89,7 +89,7 @@ class HttpServer:
         self.reactor: Reactor | None = None
         """The running server's epoll reactor, which handlers may use for upstreams. None with TLS or without epoll."""
         self._counts = Counts()
-        self._lane, self._overdue = SlowLane(), SlowLane()
+        self._lane, self._overdue = PenaltyQueue(), PenaltyQueue()
         self._connections: dict[HttpConnection, None] = {}
         self._admission = Admission(limits, self._counts.refused, is_tight)
         self._accepted = 0
@@ -177,7 +177,9 @@ class HttpServer:
             tuple(sorted(counts.reached.items())),
         )
 
-    async def serve_stream(self, stream: ByteStream, endpoints: Endpoints, *, visitor: Visitor | None = None) -> None:
+    async def serve_stream(
+        self, stream: ByteStream, endpoints: Endpoints, *, visitor: AdmittedConnection | None = None
+    ) -> None:
         """Serve one connection until it closes. Without a `visitor`, it does not count toward connection limits."""
         connection = HttpConnection(
             stream,
@@ -262,7 +264,7 @@ class HttpServer:
             return ""
         return address
 
-    def _leave(self, visitor: Visitor) -> None:
+    def _leave(self, visitor: AdmittedConnection) -> None:
         self._admission.leave(visitor)
         if not self._admission.open:
             self._empty.set()
@@ -342,7 +344,7 @@ def _shedding(handler: Handler, shed: Shed) -> Handler:
 
 
 def _unless(shed: Shed, shortcut: Shortcut) -> Shortcut:
-    def take(connection: HttpConnection, request: RequestHead) -> Underway | None:
+    def take(connection: HttpConnection, request: RequestHead) -> FastPathRequest | None:
         return shortcut(connection, request) if shed() is None else None
 
     return take

@@ -42,10 +42,10 @@ async def serve_websocket(exchange: Exchange, application: Application, scope: M
     scope["scheme"] = "wss" if scope["scheme"] == "https" else "ws"
     scope["subprotocols"] = subprotocols(exchange.request)
     scope["extensions"] = {**scope["extensions"], "websocket.http.response": {}}
-    await _Conversation(exchange).run(application, scope)
+    await _WebSocketSession(exchange).run(application, scope)
 
 
-class _Conversation:
+class _WebSocketSession:
     """One ASGI WebSocket session, from `websocket.connect` until it closes."""
 
     def __init__(self, exchange: Exchange) -> None:

@@ -55,7 +55,7 @@ class AlteredError(trio.BrokenResourceError):
     """A received message failed authentication, so it was corrupted or tampered with."""
 
 
-class BulkLine:
+class BulkConnection:
     """An authenticated connection that carries whole encrypted messages. One task may send while another receives.
 
     Args:
@@ -153,7 +153,7 @@ def _nonce(number: int) -> bytes:
     return number.to_bytes(12, "big")
 
 
-async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkLine:
+async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkConnection:
     """Run the client side of the bulk connection handshake. The caller sets the timeout.
 
     Args:
@@ -173,7 +173,7 @@ async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
     try:
         await tls.send_all(bytes((len(boot_nonce),)) + boot_nonce + mine + theirs)
         if await tls.receive_some(1) == SERVED:
-            return BulkLine(stream, mine, theirs)
+            return BulkConnection(stream, mine, theirs)
     except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
         raise UnreachableError("the peer refused the bulk connection", why=str(error)) from error
     raise UnreachableError("the peer refused the bulk connection")

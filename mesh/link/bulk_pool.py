@@ -14,11 +14,11 @@ from typing import Any
 import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, OutcomeUnknown
-from mesh.link.bulk_conn import BulkLine, call_head
+from mesh.link.bulk_conn import BulkConnection, call_head
 from mesh.link.carrier import Carrier
 from mesh.link.methods import FAILURE_BYTES_MAX, MAYBE, Method, remaining_ms
 from mesh.link.unary import QUESTION_BYTES_MAX
-from mesh.loop.future import Waiting
+from mesh.loop.future import OneShotFuture
 
 LINES_MAX = 8
 """The most bulk connections to one peer: enough for the in-flight chunks of two transfers, which wait for its disk."""
@@ -36,10 +36,10 @@ AGAIN_S_MIN, AGAIN_S_MAX = 5.0, 300.0
 IDLE_S = 10.0
 """The idle time after which a bulk connection is closed, because it holds half a MiB at each end."""
 
-OpenLine = Callable[[], Awaitable[BulkLine]]
+OpenLine = Callable[[], Awaitable[BulkConnection]]
 
 
-class Lines:
+class BulkPool:
     """The pool of outbound connections for large RPCs to one peer.
 
     Args:
@@ -50,7 +50,7 @@ class Lines:
         self._link = link
         self.open_line: OpenLine | None = None  # raises `FreecloudError`; None disables bulk connections
         self._places = trio.Semaphore(LINES_MAX)
-        self._idle: list[_Line] = []
+        self._idle: list[_PooledConnection] = []
         self._failures = 0
         self._not_before = -inf
         self.open = 0
@@ -93,17 +93,17 @@ class Lines:
             if mux.retiring:
                 self._link.wake()
 
-    def _take(self) -> _Line | None:
+    def _take(self) -> _PooledConnection | None:
         while self._idle:
             line = self._idle.pop()
             if not line.scope.cancel_called:
                 return line
         return None
 
-    async def _open(self, open_line: OpenLine | None) -> _Line | None:
+    async def _open(self, open_line: OpenLine | None) -> _PooledConnection | None:
         if open_line is None or trio.current_time() < self._not_before:
             return None
-        found: BulkLine | None = None
+        found: BulkConnection | None = None
         with trio.move_on_after(OPEN_S + self._link.mux.time.allowance_s()), suppress(FreecloudError):
             found = await open_line()
         if found is None:
@@ -114,11 +114,11 @@ class Lines:
         if not self._link.open:
             await found.aclose()
             return None
-        line = _Line(found, self._idle)
+        line = _PooledConnection(found, self._idle)
         self._link.spawn(self._keep, line)
         return line
 
-    async def _keep(self, line: _Line) -> None:
+    async def _keep(self, line: _PooledConnection) -> None:
         self.open += 1
         try:
             await line.run()
@@ -126,18 +126,18 @@ class Lines:
             self.open -= 1
 
 
-class _Line:
+class _PooledConnection:
     """A pooled bulk connection. A task reads it continuously, so that a close is detected even while it is idle.
 
     Args:
         idle: The pool's idle list, to which the connection returns after each call.
     """
 
-    def __init__(self, line: BulkLine, idle: list[_Line]) -> None:
+    def __init__(self, line: BulkConnection, idle: list[_PooledConnection]) -> None:
         self._line = line
         self._idle = idle
         self.scope = trio.CancelScope()
-        self._waiting: Waiting[memoryview | FreecloudError] | None = None
+        self._waiting: OneShotFuture[memoryview | FreecloudError] | None = None
         self._reply_bytes_max = 0
         self._over: FreecloudError = OutcomeUnknown(
             "the bulk connection was lost before the response arrived", why=MAYBE
@@ -171,7 +171,7 @@ class _Line:
         """Make one call. Return None if the request was not fully sent. Cancellation closes the connection."""
         self.scope.deadline = inf
         self._reply_bytes_max = max(method.message_bytes_max, FAILURE_BYTES_MAX)
-        waiting: Waiting[memoryview | FreecloudError] = Waiting()
+        waiting: OneShotFuture[memoryview | FreecloudError] = OneShotFuture()
         self._waiting = waiting
         try:
             await self._line.send(call_head(method.name_on_the_wire, remaining_ms(deadline)), *request)

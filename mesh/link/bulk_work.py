@@ -15,11 +15,11 @@ ROOMS_MAX = 2
 ROOM_STEP_BYTES = 4096
 """Buffer sizes are rounded up to a multiple of this, so that chunk messages of nearly equal size can share buffers."""
 
-_TURNS = trio.lowlevel.RunVar["_Turns | None"]("turns for bulk", None)
-_ROOMS = trio.lowlevel.RunVar["weakref.ref[Rooms] | None"]("rooms for bulk", None)
+_TURNS = trio.lowlevel.RunVar["_Pacer | None"]("turns for bulk", None)
+_ROOMS = trio.lowlevel.RunVar["weakref.ref[BufferPool] | None"]("rooms for bulk", None)
 
 
-class _Turns:
+class _Pacer:
     def __init__(self) -> None:
         self.queue = trio.Lock()
         self.taken_in = -1  # the event-loop iteration in which the last message was processed
@@ -33,7 +33,7 @@ async def bulk_turn() -> None:
     """
     turns = _TURNS.get()
     if turns is None:
-        _TURNS.set(turns := _Turns())
+        _TURNS.set(turns := _Pacer())
     if turns.queue.locked() or _turn() == turns.taken_in:
         await turns.queue.acquire()
         turns.queue.release()
@@ -46,7 +46,7 @@ def _turn() -> int:
     return clock.turns if isinstance(clock, NodeClock) else -1
 
 
-class Rooms:
+class BufferPool:
     """A pool of reusable buffers, which avoids allocating and zeroing memory for each large message."""
 
     def __init__(self) -> None:
@@ -65,10 +65,10 @@ class Rooms:
             self._free.append(memoryview(room.obj))
 
 
-def shared_rooms() -> Rooms:
+def shared_rooms() -> BufferPool:
     """Return this event loop's buffer pool, which is freed when its last user drops it."""
     known = _ROOMS.get()
     rooms = None if known is None else known()
     if rooms is None:
-        _ROOMS.set(weakref.ref(rooms := Rooms()))
+        _ROOMS.set(weakref.ref(rooms := BufferPool()))
     return rooms

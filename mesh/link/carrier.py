@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 from mesh.link.mux import Mux
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 
 
 class Carrier(Protocol):
@@ -22,7 +22,7 @@ class Carrier(Protocol):
     def wake(self) -> None:
         """Schedule sending of the frames queued in the mux."""
 
-    def notify(self, lane: Lane, payload: bytes) -> bool:
+    def notify(self, lane: Priority, payload: bytes) -> bool:
         """Queue a one-way message. Return False if the connection is closing or the queue is full."""
 
     def forget(self, number: int) -> None:

@@ -40,7 +40,7 @@ class LastWord:
     index: int  # the sender's applied log index
 
 
-class Dismissed(RefusedError):
+class RejectedByPeer(RefusedError):
     """The peer has permanently rejected this node and sent a close reason."""
 
     def __init__(self, word: LastWord) -> None:

@@ -9,7 +9,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, RefusedError, UnreachableError
-from mesh.link.close_reason import Dismissed, read_last_word
+from mesh.link.close_reason import RejectedByPeer, read_last_word
 from mesh.link.framing import HELLO_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.names import MeshId, NodeId
 from mesh.security.tls import STRANGER, TlsStream
@@ -41,7 +41,7 @@ FOREIGN = "link.foreign"
 
 
 @dataclass(slots=True)
-class Greeted:
+class HelloResult:
     """The result of the hello exchange: the peer's hello, the frame decoder, and the frames that arrived with it."""
 
     hello: Hello
@@ -49,7 +49,7 @@ class Greeted:
     early: list[Frame]
 
 
-async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Greeted:
+async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> HelloResult:
     """Send this node's hello and wait for the peer's. The caller sets the timeout.
 
     Args:
@@ -77,7 +77,7 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Greet
             raise RefusedError("the peer does not recognize this node as a member", code=STRANGER) from error
         raise UnreachableError("the connection failed before the peer identified itself", why=str(error)) from error
     if frames[0].kind == FrameKind.LAST_WORD:
-        raise Dismissed(read_last_word(frames[0].payload))
+        raise RejectedByPeer(read_last_word(frames[0].payload))
     if frames[0].kind != FrameKind.HELLO:
         raise ProtocolError("expected a HELLO frame", why=f"got {FrameKind(frames[0].kind).name}")
     hello = LINK.decode(frames[0].payload, Hello)
@@ -85,4 +85,4 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Greet
         raise ProtocolError("the peer's node id does not match its certificate")
     if hello.mesh_id != own.mesh_id:
         raise RefusedError("the peer belongs to another mesh", why=hello.mesh_id, code=FOREIGN)
-    return Greeted(hello, decoder, frames[1:])
+    return HelloResult(hello, decoder, frames[1:])

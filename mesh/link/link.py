@@ -17,12 +17,12 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError, UpgradeNeeded
-from mesh.link.bulk_pool import Lines
+from mesh.link.bulk_pool import BulkPool
 from mesh.link.close_reason import LastWord, read_last_word
 from mesh.link.frame_rate import FrameRate
 from mesh.link.framing import PAYLOAD_BYTES_MAX, Frame, FrameKind, encode_frame
-from mesh.link.hello import Greeted, Hello
-from mesh.link.link_streams import LongCalls, MuxStream
+from mesh.link.hello import Hello, HelloResult
+from mesh.link.link_streams import LargeCallLimiter, MuxStream
 from mesh.link.methods import Caller
 from mesh.link.mux import Mux
 from mesh.link.mux_events import (
@@ -31,16 +31,16 @@ from mesh.link.mux_events import (
     MuxConfig,
     MuxEvent,
     MuxStatistics,
-    NoticeReceived,
+    OneWayReceived,
     PeerRetired,
     StreamData,
     StreamOpened,
     StreamReset,
     StreamWritable,
 )
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.link.tail_probe import TailProbe
-from mesh.link.unary import Question, Questions
+from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.batch import Batch
 from mesh.loop.clock import reader
 from mesh.loop.sleep import Sleep
@@ -56,7 +56,7 @@ _PROBE = encode_frame(FrameKind.PONG, bytes(8))  # the peer ignores an unsolicit
 
 # The most concurrent outgoing calls on a link, in total half of the stream limit. Each priority has its own quota, so
 # that bulk calls cannot starve the others.
-STREAMS_OF_LANE = {Lane.CONSENSUS: 32, Lane.CONTROL: 96, Lane.BULK: 512}
+STREAMS_OF_LANE = {Priority.CONSENSUS: 32, Priority.CONTROL: 96, Priority.BULK: 512}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,16 +73,16 @@ def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
     return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
 
 
-class LinkUser(Protocol):
+class LinkHandler(Protocol):
     """The callbacks through which a link delivers the peer's requests and its own state changes."""
 
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         """Serve a stream that the peer opened. Cancelled when the link ends."""
 
-    def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
+    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
         """Handle a one-way message without blocking."""
 
-    def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
+    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
         """Handle a single-frame unary call, and respond through `questions` now or later."""
 
     def take_last_word(self, link: Link, word: LastWord) -> None:
@@ -107,7 +107,14 @@ class Link:
     """
 
     def __init__(
-        self, stream: Stream, *, certificate: bytes, greeted: Greeted, dialled: bool, config: MuxConfig, batch: Batch
+        self,
+        stream: Stream,
+        *,
+        certificate: bytes,
+        greeted: HelloResult,
+        dialled: bool,
+        config: MuxConfig,
+        batch: Batch,
     ) -> None:
         self.hello: Hello = greeted.hello
         self._peer = Caller(self.hello.node_id, inf)  # passed to the handlers of one-way messages
@@ -121,14 +128,14 @@ class Link:
         self.mux = Mux(config, dialled=dialled, now=self.opened_at)
         self.assembled_bytes = 0
         self._slots = {lane: trio.Semaphore(count) for lane, count in STREAMS_OF_LANE.items()}
-        self.long_calls = LongCalls()
+        self.long_calls = LargeCallLimiter()
         self._stream = stream
         self._batch = batch
         self._greeted = greeted
         self._keepalive_s = config.keepalive_s
         self._streams: dict[int, MuxStream] = {}
-        self.questions = Questions(self)
-        self.lines = Lines(self)
+        self.questions = UnaryCalls(self)
+        self.lines = BulkPool(self)
         self.lines_served = 0  # the number of bulk connections that the peer has open
         self._woken = trio.Event()
         self._parked = False  # the writer task is idle and has not been woken
@@ -136,7 +143,7 @@ class Link:
         self._owes = False  # `try_send` left bytes in the stream that the writer must flush
         self._scope = trio.CancelScope()
         self._over: LinkOver | None = None
-        self._user: LinkUser  # set by `run`
+        self._user: LinkHandler  # set by `run`
         self._nursery: trio.Nursery | None = None
         self._closing = False
         self._last_word = b""  # the close reason to send as the last frame
@@ -154,7 +161,7 @@ class Link:
         """Return whether a ping has gone unanswered for so long that the path may be cut."""
         return self._now() >= self.mux.time.doubtful_at()
 
-    async def run(self, user: LinkUser) -> LinkOver:
+    async def run(self, user: LinkHandler) -> LinkOver:
         """Run the link until it ends, and return why. Unexpected exceptions of handlers propagate."""
         self._user = user
         try:
@@ -170,7 +177,7 @@ class Link:
             await self._clean_up()
         return self._over
 
-    async def acquire(self, lane: Lane) -> None:
+    async def acquire(self, lane: Priority) -> None:
         """Wait for a free call slot at this priority. `release` frees the slot."""
         await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller must send nothing
         try:
@@ -178,10 +185,10 @@ class Link:
         except trio.WouldBlock:
             await self._slots[lane].acquire()
 
-    def release(self, lane: Lane) -> None:
+    def release(self, lane: Priority) -> None:
         self._slots[lane].release()
 
-    def open_stream(self, lane: Lane, header: bytes) -> MuxStream:
+    def open_stream(self, lane: Priority, header: bytes) -> MuxStream:
         """Open an outgoing stream. The link must be `open`."""
         number = self.mux.open_stream(lane, header)
         stream = MuxStream(self, number, lane, header)
@@ -189,7 +196,7 @@ class Link:
         self.wake()
         return stream
 
-    def notify(self, lane: Lane, payload: bytes) -> bool:
+    def notify(self, lane: Priority, payload: bytes) -> bool:
         """Send or queue a one-way message. Return False if the link is closing or the priority's queue is full."""
         if self._over is not None or self.mux.retiring:
             return False
@@ -386,7 +393,7 @@ class Link:
                     self.wake()  # so that immediate responses share one write
                 try:
                     for event in events:
-                        if not isinstance(event, NoticeReceived):
+                        if not isinstance(event, OneWayReceived):
                             self._hand_on(event)
                         elif event.payload[0]:
                             self._user.take_notice(self._peer, event.lane, event.payload)

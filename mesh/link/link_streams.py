@@ -10,7 +10,7 @@ import trio
 
 from mesh.link.carrier import Carrier
 from mesh.link.mux_events import MESSAGE_BYTES_MAX, ResetReason, StreamData
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 
 STREAM_QUEUE_BYTES = 128 * 1024
 """A sender blocks while more than this many bytes are queued on its stream."""
@@ -24,7 +24,7 @@ ASSEMBLED_BYTES_MAX = 16 * 1024 * 1024
 LONG_BYTES = 256 * 1024
 
 
-class LongCalls:
+class LargeCallLimiter:
     """Limits a link's concurrent outgoing calls that have a large request or response. Further calls wait.
 
     Each end then buffers at most 14 MiB of them, which leaves room for small messages under `ASSEMBLED_BYTES_MAX`.
@@ -34,10 +34,10 @@ class LongCalls:
     def __init__(self) -> None:
         self._answers, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
 
-    def place_for(self, lane: Lane, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
+    def place_for(self, lane: Priority, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
         """Return the semaphore that a call of this size and priority must hold, or None for a small call."""
         if request_bytes > LONG_BYTES:
-            return self._bulk if lane is Lane.BULK else self._urgent
+            return self._bulk if lane is Priority.BULK else self._urgent
         return self._answers if answers_at_length else None
 
 
@@ -53,7 +53,7 @@ class StreamBroken(trio.BrokenResourceError):
 class MuxStream:
     """One multiplexed stream of a link, for messages or raw bytes. It allows one reader and one writer at a time."""
 
-    def __init__(self, link: Carrier, number: int, lane: Lane, header: bytes) -> None:
+    def __init__(self, link: Carrier, number: int, lane: Priority, header: bytes) -> None:
         self._link = link
         self._number = number
         self.lane = lane

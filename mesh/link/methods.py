@@ -13,7 +13,7 @@ import trio
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, rebuild
 from mesh.link.mux_events import MESSAGE_BYTES_MAX
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.versioned import Codec, Limits
 
@@ -35,7 +35,7 @@ HEARD_MAX = 32
 """The size of each method's cache of decoded short one-way messages: a few per voter, which covers an idle mesh."""
 
 
-class Shape(Enum):
+class CallType(Enum):
     UNARY = "unary"  # one request, one response
     STREAM = "stream"  # one request, many responses
     NOTICE = "notice"  # a one-way message, which may be lost
@@ -50,8 +50,8 @@ class Method(Generic[RequestT, ResponseT]):
     response: type[ResponseT] | None
     codec: Codec  # encodes the request and the response, and limits their size
     role: Role
-    lane: Lane
-    shape: Shape
+    lane: Priority
+    shape: CallType
     early: bool = (
         False  # served even if the local cluster state lags the caller's, because catching up may depend on it
     )
@@ -60,7 +60,7 @@ class Method(Generic[RequestT, ResponseT]):
     heard: dict[bytes, RequestT] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        if (self.response is None) is not (self.shape is Shape.NOTICE):
+        if (self.response is None) is not (self.shape is CallType.NOTICE):
             raise AssertionError(f"{self.name}: a notice has no answer, and everything else has one")
         if not 0 < len(self.name.encode()) < 256:
             raise AssertionError("a method's name has 1 to 255 bytes")

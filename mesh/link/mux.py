@@ -36,7 +36,7 @@ from mesh.link.mux_events import (
     MuxConfig,
     MuxEvent,
     MuxStatistics,
-    NoticeReceived,
+    OneWayReceived,
     PeerRetired,
     ResetReason,
     StreamData,
@@ -45,9 +45,9 @@ from mesh.link.mux_events import (
     StreamWritable,
     too_many_calls,
 )
-from mesh.link.mux_state import OPEN_MARK, RESET_MARK, LaneState, StreamState
-from mesh.link.oneway import Notices
-from mesh.link.priorities import LANES, Lane
+from mesh.link.mux_state import OPEN_MARK, RESET_MARK, PriorityState, StreamState
+from mesh.link.oneway import OneWayQueue
+from mesh.link.priorities import LANES, Priority
 from mesh.machine import ASLEEP
 
 
@@ -66,7 +66,7 @@ class Mux:
         self._next_stream = 1 if dialled else 2
         self._streams: dict[int, StreamState] = {}
         self._opened_by_peer = 0
-        self._lanes = tuple(LaneState(lane, config) for lane in Lane)
+        self._lanes = tuple(PriorityState(lane, config) for lane in Priority)
         self._urgent: deque[bytes] = deque()
         self._pong: bytes | None = None
         self.events: list[MuxEvent] = []
@@ -85,7 +85,7 @@ class Mux:
 
     # Local operations.
 
-    def open_stream(self, lane: Lane, header: bytes, *, answers: bool = False) -> int:
+    def open_stream(self, lane: Priority, header: bytes, *, answers: bool = False) -> int:
         """Open an outgoing stream and return its id. The header is sent before any data.
 
         Set `answers` if the stream carries the response to a peer's call, which is allowed even on a draining link.
@@ -147,7 +147,7 @@ class Mux:
             self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=number))
 
     def spare(self, number: int) -> None:
-        """Keep the stream's receive window just large enough to keep its reader busy; see `LaneState.credit_of`."""
+        """Keep the stream's receive window just large enough to keep its reader busy; see `PriorityState.credit_of`."""
         if (stream := self._streams.get(number)) is not None:
             stream.sparing = True
 
@@ -176,11 +176,11 @@ class Mux:
         stream = self._streams.get(number)
         return stream is None or not stream.queue or stream.queue[0][1] != OPEN_MARK
 
-    def notice(self, lane: Lane, payload: bytes) -> bool:
+    def notice(self, lane: Priority, payload: bytes) -> bool:
         """Queue a one-way message. Return False if the priority's queue is full."""
         return self._lanes[lane].notices.put(payload)
 
-    def notices(self, lane: Lane) -> Notices:
+    def notices(self, lane: Priority) -> OneWayQueue:
         """Return a priority's queue of one-way messages. The caller must not modify it."""
         return self._lanes[lane].notices
 
@@ -213,7 +213,7 @@ class Mux:
                     if whole is None:
                         return
                     message = whole
-                self.events.append(tuple.__new__(NoticeReceived, (lane, message)))
+                self.events.append(tuple.__new__(OneWayReceived, (lane, message)))
             case FrameKind.DATA:
                 self._receive_data(frame)
             case FrameKind.OPEN:
@@ -245,7 +245,7 @@ class Mux:
             self.over_limit += 1
             self._urge(encode_frame(FrameKind.RESET, bytes([ResetReason.LIMIT]), stream=number))
             return
-        lane = Lane(frame.flags & LANE_BITS)
+        lane = Priority(frame.flags & LANE_BITS)
         self._streams[number] = StreamState(lane, self._config.first_window_bytes)
         self._opened_by_peer += 1
         self.events.append(StreamOpened(number, lane, frame.payload))
@@ -257,7 +257,7 @@ class Mux:
             # This is legitimate if the frame was in flight when this side reset or refused the stream. It still counts
             # against its priority's window.
             self._lanes[frame.flags & LANE_BITS].use(size)
-            self._give_back(Lane(frame.flags & LANE_BITS), size)
+            self._give_back(Priority(frame.flags & LANE_BITS), size)
             return
         if stream.end_received:
             raise ProtocolError("unexpected frame", why="data after the end of a stream")
@@ -356,7 +356,7 @@ class Mux:
         due = self._retired_here and not self._goaway_sent and not self._unsent_opens and not self.beside
         return due and not any(lane.notices.queue for lane in self._lanes)
 
-    def _next_stream_frame(self, state: LaneState) -> bytes | None:
+    def _next_stream_frame(self, state: PriorityState) -> bytes | None:
         """Return a frame of the next stream in round-robin order, or None if that stream cannot send now."""
         number = state.turn.popleft()
         stream = self._streams.get(number)
@@ -365,7 +365,7 @@ class Mux:
         stream.scheduled = False
         return self._stream_frame(number, stream, state)
 
-    def _stream_frame(self, number: int, stream: StreamState, state: LaneState) -> bytes | None:
+    def _stream_frame(self, number: int, stream: StreamState, state: PriorityState) -> bytes | None:
         """Return the stream's next frame, trimmed to fit the flow-control windows, or None if it cannot send now."""
         if not stream.queue:
             return None
@@ -418,7 +418,7 @@ class Mux:
             stream.scheduled = True
             self._lanes[stream.lane].turn.append(number)
 
-    def _give_back(self, lane: Lane, count: int) -> None:
+    def _give_back(self, lane: Priority, count: int) -> None:
         if credit := self._lanes[lane].give_back(count):
             self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), flags=lane))
 
@@ -440,7 +440,7 @@ class Mux:
 
     def _close_if_drained(self) -> None:
         is_idle = self._retired_here and self._retired_there and not self._streams and not self.calls
-        if is_idle and not any(isinstance(event, NoticeReceived) for event in self.events):  # may be a unary call
+        if is_idle and not any(isinstance(event, OneWayReceived) for event in self.events):  # may be a unary call
             self._want_close(LinkEnd.DRAINED)
 
     def _want_close(self, reason: LinkEnd) -> None:

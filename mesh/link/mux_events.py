@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 
 MESSAGE_BYTES_MAX = 1024 * 1024 + 1024
 """The maximum size of a message: 1 MiB of content plus its envelope."""
@@ -58,7 +58,7 @@ ANSWERING_S = 3.0
 @dataclass(frozen=True, slots=True)
 class StreamOpened:
     stream: int
-    lane: Lane
+    lane: Priority
     header: bytes
 
 
@@ -83,10 +83,10 @@ class StreamWritable:
     stream: int
 
 
-class NoticeReceived(NamedTuple):
+class OneWayReceived(NamedTuple):
     """A one-way message has arrived. This event is a tuple because tuples are cheap to create."""
 
-    lane: Lane
+    lane: Priority
     payload: bytes
 
 
@@ -100,7 +100,7 @@ class CloseWanted:
     reason: LinkEnd
 
 
-MuxEvent = StreamOpened | StreamData | StreamReset | StreamWritable | NoticeReceived | PeerRetired | CloseWanted
+MuxEvent = StreamOpened | StreamData | StreamReset | StreamWritable | OneWayReceived | PeerRetired | CloseWanted
 
 
 @dataclass(frozen=True, slots=True)

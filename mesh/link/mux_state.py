@@ -6,8 +6,8 @@ from collections import deque
 
 from mesh.errors import ProtocolError
 from mesh.link.mux_events import MuxConfig
-from mesh.link.oneway import Notices
-from mesh.link.priorities import Lane
+from mesh.link.oneway import OneWayQueue
+from mesh.link.priorities import Priority
 
 # Used in place of flags in a stream's send queue, to mark a queued OPEN or RESET frame.
 OPEN_MARK = -1
@@ -35,7 +35,7 @@ class StreamState:
         "widened_bytes",
     )
 
-    def __init__(self, lane: Lane, window_bytes: int) -> None:
+    def __init__(self, lane: Priority, window_bytes: int) -> None:
         self.lane = lane
         self.send_window = window_bytes
         self.receive_window = window_bytes
@@ -58,17 +58,17 @@ class StreamState:
         return self.end_sent and self.end_received
 
 
-class LaneState:
+class PriorityState:
     """The state of one priority: its flow-control windows, one-way messages and round-robin queue of streams."""
 
-    def __init__(self, lane: Lane, config: MuxConfig) -> None:
+    def __init__(self, lane: Priority, config: MuxConfig) -> None:
         self._config = config
         self._window_bytes = config.lane_window_bytes
         self._receive_window = config.lane_window_bytes
         self._owed_bytes = 0
         self._widened_bytes = 0
         self.send_window = config.lane_window_bytes
-        self.notices = Notices(lane, config)
+        self.notices = OneWayQueue(lane, config)
         self.turn: deque[int] = deque()  # streams with something to send, next first
         self.blocked: dict[int, None] = {}  # streams that wait for the priority's window, in order
 

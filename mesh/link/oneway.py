@@ -7,13 +7,13 @@ from collections import deque
 from mesh.errors import ExhaustedError, ProtocolError
 from mesh.link.framing import MORE, PAYLOAD_BYTES_MAX, FrameKind, encode_frame
 from mesh.link.mux_events import MESSAGE_BYTES_MAX, MuxConfig
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 
 
-class Notices:
+class OneWayQueue:
     """The one-way messages of one priority: a bounded send queue, and at most one partially received message."""
 
-    def __init__(self, lane: Lane, config: MuxConfig) -> None:
+    def __init__(self, lane: Priority, config: MuxConfig) -> None:
         self._lane = lane
         self._config = config
         self.queue: deque[memoryview] = deque()  # outgoing messages

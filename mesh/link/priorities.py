@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 
-class Lane(IntEnum):
+class Priority(IntEnum):
     """The strict send priority of a message. Frames with a lower value are always sent first."""
 
     CONSENSUS = 0  # heartbeats, votes, appends
@@ -13,5 +13,5 @@ class Lane(IntEnum):
     BULK = 2  # bundles, logs, byte tunnels
 
 
-LANES = tuple(Lane)
+LANES = tuple(Priority)
 """The priorities indexed by value, which is faster than calling the enum class."""

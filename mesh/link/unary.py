@@ -25,8 +25,8 @@ from mesh.link.framing import PAYLOAD_BYTES_MAX
 from mesh.link.link_streams import MuxStream
 from mesh.link.methods import failure_of
 from mesh.link.mux_events import ResetReason, too_many_calls
-from mesh.link.priorities import Lane
-from mesh.loop.future import Waiting
+from mesh.link.priorities import Priority
+from mesh.loop.future import OneShotFuture
 
 ASK, ANSWER, GIVE_UP = 1, 2, 3
 
@@ -56,25 +56,25 @@ Give = Callable[[Reply], None]
 
 
 @dataclass(slots=True)
-class Question:
+class UnaryRequest:
     """An incoming unary RPC. It is not frozen, because that would triple the cost of creating it."""
 
     number: int
-    lane: Lane
+    lane: Priority
     deadline: float  # trio time
     method: str
     request: bytes | memoryview
 
 
 @dataclass(slots=True)
-class _Asked:
-    lane: Lane
+class _PendingCall:
+    lane: Priority
     place: int  # the request's sequence number in its priority's one-way queue
     give: Give
 
 
-def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int, int]:
-    """Parse a unary RPC message into a `Question` for a request, or (kind, call id) for a response or cancellation.
+def read_notice(lane: Priority, payload: bytes, now: float) -> UnaryRequest | tuple[int, int]:
+    """Parse a unary RPC message into a `UnaryRequest` for a request, or (kind, call id) for a response or cancellation.
 
     Raises:
         ProtocolError: The message is malformed.
@@ -85,7 +85,7 @@ def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int,
             _, _, _, remaining_ms, length = _ASK_HEAD.unpack_from(payload)
             end = _ASK_HEAD.size + length
             deadline = inf if remaining_ms < 0 else now + remaining_ms / 1000
-            return Question(number, lane, deadline, payload[_ASK_HEAD.size : end].decode(), payload[end:])
+            return UnaryRequest(number, lane, deadline, payload[_ASK_HEAD.size : end].decode(), payload[end:])
     except (struct.error, UnicodeDecodeError) as error:
         raise ProtocolError("malformed request", why=str(error)) from error
     if kind not in (ANSWER, GIVE_UP):
@@ -93,19 +93,19 @@ def read_notice(lane: Lane, payload: bytes, now: float) -> Question | tuple[int,
     return kind, number
 
 
-class Questions:
+class UnaryCalls:
     """Tracks the incoming and outgoing single-frame unary RPCs of one link."""
 
     def __init__(self, link: Carrier) -> None:
         self._link = link
         self._number = 0
-        self._asked: dict[int, _Asked] = {}
+        self._asked: dict[int, _PendingCall] = {}
         self._unanswered = 0  # incoming calls without a response yet
         self._running: dict[int, trio.CancelScope] = {}  # the cancel scopes of handler tasks, by call id
 
     # Outgoing calls.
 
-    def put(self, lane: Lane, method: bytes, request: bytes, remaining_ms: int, give: Give) -> int | None:
+    def put(self, lane: Priority, method: bytes, request: bytes, remaining_ms: int, give: Give) -> int | None:
         """Queue a request, and call `give` once with the reply.
 
         Args:
@@ -123,18 +123,18 @@ class Questions:
         head = _ASK_HEAD.pack(0, ASK, number, min(remaining_ms, REMAINING_MS_MAX), method[0])
         if not mux.notice(lane, head + method[1:] + request):
             return None
-        self._asked[number] = _Asked(lane, mux.notices(lane).queued, give)
+        self._asked[number] = _PendingCall(lane, mux.notices(lane).queued, give)
         mux.calls += 1
         self._link.wake()
         return number
 
-    async def ask(self, lane: Lane, method: bytes, request: bytes, remaining_ms: int) -> bytes | MuxStream | None:
+    async def ask(self, lane: Priority, method: bytes, request: bytes, remaining_ms: int) -> bytes | MuxStream | None:
         """Send a request and wait for the reply; return None if the queue is full. Cancellation reaches the peer.
 
         Raises:
             Unanswered: The link closed.
         """
-        waiting = Waiting[Reply]()
+        waiting = OneShotFuture[Reply]()
         number = self.put(lane, method, request, remaining_ms, waiting.give)
         if number is None:
             return None
@@ -151,7 +151,7 @@ class Questions:
             raise reply
         return reply
 
-    def _take(self, number: int) -> _Asked | None:
+    def _take(self, number: int) -> _PendingCall | None:
         """Remove and return the pending outgoing call with this id, if any."""
         asked = self._asked.pop(number, None)
         if asked is not None:
@@ -167,7 +167,7 @@ class Questions:
 
     # Incoming calls.
 
-    def start(self, question: Question, answer: Callable[[trio.CancelScope], Awaitable[None]]) -> None:
+    def start(self, question: UnaryRequest, answer: Callable[[trio.CancelScope], Awaitable[None]]) -> None:
         """Run a call's handler in a new task, with a scope that is cancelled if the peer cancels the call."""
         if question.number in self._running:
             raise ProtocolError("the peer reused the id of a running request")
@@ -182,11 +182,11 @@ class Questions:
         finally:
             self._running.pop(number, None)
 
-    def was_given_up(self, question: Question) -> bool:
+    def was_given_up(self, question: UnaryRequest) -> bool:
         """Return whether the peer has cancelled the call. Valid only while the call's handler task is running."""
         return question.number not in self._running
 
-    def answer(self, question: Question, reply: bytes) -> None:
+    def answer(self, question: UnaryRequest, reply: bytes) -> None:
         """Send an encoded reply. Call this exactly once for each incoming call, even a cancelled one."""
         self._unanswered -= 1
         link, head, is_short = self._link, _HEAD.pack(0, ANSWER, question.number), len(reply) <= ANSWER_BYTES_MAX
@@ -198,7 +198,7 @@ class Questions:
         link.mux.calls -= 1
         link.wake()
 
-    def _answer_at_length(self, lane: Lane, head: bytes, reply: bytes) -> None:
+    def _answer_at_length(self, lane: Priority, head: bytes, reply: bytes) -> None:
         """Send a reply on a new stream, where flow control holds it back until the peer reads."""
         mux = self._link.mux
         try:
@@ -210,7 +210,7 @@ class Questions:
 
     # Received messages.
 
-    def take(self, lane: Lane, payload: bytes) -> Question | None:
+    def take(self, lane: Priority, payload: bytes) -> UnaryRequest | None:
         """Process a unary RPC's request, response or cancellation. Return a request that needs handling, or None.
 
         Raises:
@@ -218,7 +218,7 @@ class Questions:
         """
         mux = self._link.mux
         read = read_notice(lane, payload, mux.time.last_heard)
-        if isinstance(read, Question):
+        if isinstance(read, UnaryRequest):
             mux.calls += 1  # until `answer`
             self._unanswered += 1
             if self._unanswered <= UNANSWERED_MAX:

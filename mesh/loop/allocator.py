@@ -75,7 +75,7 @@ def _function(name: str) -> Any:
     return getattr(ctypes.CDLL(None), name, None)
 
 
-class Tidier:
+class HeapTrimmer:
     """Trims the heap after a busy period, and periodically during a long one.
 
     Args:

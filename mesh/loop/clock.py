@@ -20,7 +20,7 @@ from typing import Any
 
 import trio
 
-from mesh.loop.poller import Arrivals, arrivals_of_this_loop
+from mesh.loop.poller import DirectPoller, arrivals_of_this_loop
 
 BOOTTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 boottime = partial(time.clock_gettime, BOOTTIME)
@@ -46,7 +46,7 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         self._first_latest = inf  # the earliest `latest` of any alarm
         self._is_first_known = True  # False if `_first_latest` must be recomputed before the loop sleeps
         self._failure: BaseException | None = None
-        self.arrivals: Arrivals | None = None
+        self.arrivals: DirectPoller | None = None
         """The poller that reads busy sockets without trio's scheduler, or None if it is unavailable."""
         self._has_looked = False  # whether the poller has run since the last iteration
         self.turns = 0

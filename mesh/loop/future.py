@@ -9,7 +9,7 @@ import trio
 AnswerT = TypeVar("AnswerT")
 
 
-class Waiting(Generic[AnswerT]):
+class OneShotFuture(Generic[AnswerT]):
     """A one-shot future. Only the first result counts. It has no timeout of its own; use a cancel scope."""
 
     def __init__(self) -> None:

@@ -22,7 +22,7 @@ AT_ONCE_MAX = 256
 LONG_S = 3600.0
 
 
-class Arrivals:
+class DirectPoller:
     """An epoll set that runs read callbacks directly, bypassing trio's scheduler.
 
     Args:
@@ -101,11 +101,11 @@ class Arrivals:
         return was_known
 
 
-def arrivals_of_this_loop() -> Arrivals | None:
+def arrivals_of_this_loop() -> DirectPoller | None:
     """Create a poller for the current event loop, or return None if trio's private epoll set is not accessible."""
     try:
         from trio._core._run import GLOBAL_RUN_CONTEXT
 
-        return Arrivals(GLOBAL_RUN_CONTEXT.runner)
+        return DirectPoller(GLOBAL_RUN_CONTEXT.runner)
     except (ImportError, AttributeError):
         return None

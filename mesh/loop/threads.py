@@ -15,11 +15,11 @@ from typing import Any, TypeVar
 import trio
 
 from mesh.loop.clock import NodeClock
-from mesh.loop.poller import Arrivals
+from mesh.loop.poller import DirectPoller
 
 T = TypeVar("T")
 
-_BELL = trio.lowlevel.RunVar["_Bell | None"]("the bell of threads")
+_BELL = trio.lowlevel.RunVar["_WakeupPipe | None"]("the bell of threads")
 
 
 class Threads:
@@ -54,10 +54,10 @@ class Threads:
             await self._limiter.acquire_on_behalf_of(object())
 
 
-class _Bell:
+class _WakeupPipe:
     """A wake-up pipe through which worker threads report finished jobs to one event loop."""
 
-    def __init__(self, arrivals: Arrivals) -> None:
+    def __init__(self, arrivals: DirectPoller) -> None:
         self._arrivals = arrivals
         self._done: list[tuple[trio.lowlevel.Task, Any]] = []  # each waiting task with its result or exception
         self._lock = threading.Lock()  # a woken task may end the loop, which closes the pipe
@@ -95,14 +95,14 @@ class _Bell:
             os.close(self._rope)
 
 
-def _bell() -> _Bell | None:
+def _bell() -> _WakeupPipe | None:
     """Return this event loop's wake-up pipe for worker threads, or None if the loop has no direct poller."""
     try:
         return _BELL.get()
     except LookupError:
         clock = trio.lowlevel.current_clock()
         arrivals = clock.arrivals if isinstance(clock, NodeClock) else None
-        _BELL.set(bell := None if arrivals is None else _Bell(arrivals))
+        _BELL.set(bell := None if arrivals is None else _WakeupPipe(arrivals))
         if bell is not None:
             trio.lowlevel.spawn_system_task(bell.listen)
         return bell

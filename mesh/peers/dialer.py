@@ -9,17 +9,17 @@ from math import inf
 import trio
 
 from mesh.errors import FreecloudError, UnreachableError
-from mesh.link.bulk_conn import BulkLine, begin_line
-from mesh.link.close_reason import Dismissed
+from mesh.link.bulk_conn import BulkConnection, begin_line
+from mesh.link.close_reason import RejectedByPeer
 from mesh.link.hello import FOREIGN
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.names import NodeId, Role
 from mesh.peers.direct_paths import path_to, why_skipped
-from mesh.peers.handshake import SENT_AWAY, Greeter
+from mesh.peers.handshake import SENT_AWAY, Handshaker
 from mesh.peers.path_finder import LinkFacts, PathFinder
 from mesh.peers.path_race import Path
-from mesh.peers.relay import Bridge
+from mesh.peers.relay import LinkRelay
 from mesh.security.handshake_limits import HANDSHAKE_S
 from mesh.security.tls import ALPN_BULK, OTHER_HOST, STRANGER, TlsContexts, TlsStream
 from mesh.security.trust import TrustedPeer, TrustStore
@@ -39,7 +39,7 @@ GATEWAYS_KEPT_MAX = 16
 
 def is_final(error: FreecloudError) -> bool:
     """Return whether an authenticated peer's answer would be the same on every path."""
-    return isinstance(error, Dismissed) or error.stable_code in (STRANGER, FOREIGN, SENT_AWAY)
+    return isinstance(error, RejectedByPeer) or error.stable_code in (STRANGER, FOREIGN, SENT_AWAY)
 
 
 class PeerPaths:
@@ -78,8 +78,8 @@ class Dialer:
         trust: TrustStore,
         links: LinkTable,
         contexts: TlsContexts,
-        greeter: Greeter,
-        bridge: Bridge,
+        greeter: Handshaker,
+        bridge: LinkRelay,
         *,
         rng: random.Random,
         dial: Dialler,
@@ -370,7 +370,7 @@ class Dialer:
             raise UnreachableError(f"the handshake with {_describe(path)} failed", why=str(error)) from error
         return tls
 
-    async def open_line(self, link: Link, boot_nonce: bytes) -> BulkLine:
+    async def open_line(self, link: Link, boot_nonce: bytes) -> BulkConnection:
         """Open a bulk connection to a peer that has a TCP link. The caller sets the timeout.
 
         Raises:
@@ -385,7 +385,7 @@ class Dialer:
                     error = failure
         raise error
 
-    async def _begin_line(self, stream: Stream, link: Link, boot_nonce: bytes) -> BulkLine:
+    async def _begin_line(self, stream: Stream, link: Link, boot_nonce: bytes) -> BulkConnection:
         try:
             context = self._contexts.dial(link.certificate, protocol=ALPN_BULK)
             return await begin_line(TlsStream(stream, context, server_side=False), link.certificate, boot_nonce)

@@ -24,7 +24,7 @@ from mesh.transports.kinds import Transport
 SENT_AWAY = "link.sent-away"
 
 
-class Greeter:
+class Handshaker:
     """Runs the link handshake on inbound and outbound TLS connections."""
 
     def __init__(

@@ -10,7 +10,7 @@ The joiner checks the server's certificate against the invite token's pin before
 key derived from the token's secret, and with its own node key. The secret is never sent, and the signatures cannot be
 replayed on another server or connection.
 
-Only the cluster state, through `AdmissionDesk`, decides whether the token is valid. Admission is idempotent, so a
+Only the cluster state, through `AdmissionHandler`, decides whether the token is valid. Admission is idempotent, so a
 joiner whose connection broke can retry with the next member.
 
 A node with a join secret first obtains a token by sending a SecretRequest; see `mesh.peers.join_secret`.
@@ -135,7 +135,7 @@ class VerifiedJoin:
     profile: JoinProfile
 
 
-class AdmissionDesk(Protocol):
+class AdmissionHandler(Protocol):
     """Checks join requests against the cluster state and admits new members. Its errors are sent to the joiner."""
 
     @property
@@ -206,7 +206,7 @@ def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_k
 
 async def serve_join(
     tls: TlsStream,
-    desk: AdmissionDesk | None,
+    desk: AdmissionHandler | None,
     identity: Identity,
     proved: Callable[[], None],
     by_secret: SecretHandler | None = None,
@@ -237,7 +237,7 @@ async def serve_join(
 
 async def _admit(
     tls: TlsStream,
-    desk: AdmissionDesk | None,
+    desk: AdmissionHandler | None,
     identity: Identity,
     proved: Callable[[], None],
     by_secret: SecretHandler | None,
@@ -263,7 +263,7 @@ async def _admit(
         raise DeadlineError("the join request timed out", hint="try again") from None
 
 
-async def _verify(request: JoinRequest, nonce: bytes, desk: AdmissionDesk, identity: Identity) -> VerifiedJoin:
+async def _verify(request: JoinRequest, nonce: bytes, desk: AdmissionHandler, identity: Identity) -> VerifiedJoin:
     if request.mesh_id != desk.mesh_id:
         raise InviteRefused("this invite token is for another mesh", code="invite.foreign")
     invite_key = await desk.invite_key(request.token_id, trio.current_time() + HANDSHAKE_S)

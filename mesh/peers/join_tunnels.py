@@ -10,7 +10,7 @@ import trio
 from mesh.errors import RefusedError
 from mesh.names import NodeId, Role
 from mesh.peers.listener import Port
-from mesh.peers.relay import BridgedStream
+from mesh.peers.relay import RelayedStream
 from mesh.rpc.server import Caller, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from mesh.security.tls import ALPN_JOIN
@@ -45,9 +45,9 @@ class JoinTunnels:
         """
         if not self._trust.role_ok(node_id, Role.TRUSTED):
             raise RefusedError(f"cannot join through {node_id}", why="it is not a trusted member of this mesh")
-        return BridgedStream(await self._open_tunnel(node_id, JOIN_TUNNEL, b"", deadline=trio.current_time() + OPEN_S))
+        return RelayedStream(await self._open_tunnel(node_id, JOIN_TUNNEL, b"", deadline=trio.current_time() + OPEN_S))
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         # Any client can ask a gateway for this tunnel, so the handshake limits treat it as an unknown source, separate
         # from the gateway's relayed links.
-        await self._port.accept(BridgedStream(tunnel), f"join via {caller.node_id}", Transport.RELAY, (ALPN_JOIN,))
+        await self._port.accept(RelayedStream(tunnel), f"join via {caller.node_id}", Transport.RELAY, (ALPN_JOIN,))

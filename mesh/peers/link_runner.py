@@ -11,8 +11,8 @@ from mesh.link.link import Link, LinkOver
 from mesh.link.link_streams import MuxStream
 from mesh.link.link_table import LinkTable
 from mesh.link.methods import Caller
-from mesh.link.priorities import Lane
-from mesh.link.unary import Question, Questions
+from mesh.link.priorities import Priority
+from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.names import NodeId
 from mesh.peers.dialer import Dialer
 from mesh.rpc.server import RpcServer
@@ -64,10 +64,10 @@ class LinkRunner:
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         await self._server.serve(self._trust, link.hello.node_id, stream)
 
-    def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
+    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
         self._server.take_notice(self._trust, peer, lane, payload)
 
-    def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
+    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
         self._server.take_question(self._trust, peer, questions, question)
 
     def take_last_word(self, link: Link, word: LastWord) -> None:

@@ -8,13 +8,13 @@ from math import inf
 import trio
 
 from mesh.errors import ExhaustedError, FreecloudError, ProtocolError
-from mesh.link.bulk_conn import BulkLine
+from mesh.link.bulk_conn import BulkConnection
 from mesh.link.link import Link
 from mesh.loop.accepting import accept_chosen
 from mesh.names import NodeId
-from mesh.peers.handshake import Greeter
-from mesh.rpc.bulk_server import LineService
-from mesh.security.handshake_limits import Place, Progress, UnauthenticatedBudget
+from mesh.peers.handshake import Handshaker
+from mesh.rpc.bulk_server import BulkServer
+from mesh.security.handshake_limits import HandshakeSlot, Progress, UnauthenticatedBudget
 from mesh.security.tls import ALPN_BULK, ALPN_JOIN, ALPN_MESH, TlsContexts, TlsStream
 from mesh.security.trust import TrustStore
 from mesh.transports.kinds import Transport
@@ -36,8 +36,8 @@ class Port:
         budget: UnauthenticatedBudget,
         trust: TrustStore,
         contexts: TlsContexts,
-        greeter: Greeter,
-        lines: LineService,
+        greeter: Handshaker,
+        lines: BulkServer,
         *,
         carry: Callable[[Link], Awaitable[None]],
         join: Callable[[TlsStream, Callable[[], None]], Awaitable[None]],
@@ -79,7 +79,7 @@ class Port:
         """Serve a stream that came through a relay. It can become a member's link and nothing else."""
         await self.accept(stream, relay, Transport.RELAY, (ALPN_MESH,))
 
-    async def _serve_socket(self, sock: trio.socket.SocketType, place: Place) -> None:
+    async def _serve_socket(self, sock: trio.socket.SocketType, place: HandshakeSlot) -> None:
         stream = TcpStream(sock)
         try:
             await self._serve(stream, place, Transport.TCP, (ALPN_MESH, ALPN_JOIN, ALPN_BULK), sock)
@@ -90,12 +90,12 @@ class Port:
     async def _serve(
         self,
         stream: Stream,
-        place: Place,
+        place: HandshakeSlot,
         transport: Transport,
         protocols: tuple[str, ...],
         sock: trio.socket.SocketType | None = None,
     ) -> None:
-        proven: Link | tuple[Link, BulkLine] | None = None
+        proven: Link | tuple[Link, BulkConnection] | None = None
         try:
             with place.scope:
                 if sock is not None:
@@ -117,7 +117,9 @@ class Port:
         elif proven is not None:
             await self._lines.serve(tls, *proven)
 
-    async def _prove(self, tls: TlsStream, place: Place, transport: Transport) -> Link | tuple[Link, BulkLine] | None:
+    async def _prove(
+        self, tls: TlsStream, place: HandshakeSlot, transport: Transport
+    ) -> Link | tuple[Link, BulkConnection] | None:
         """Authenticate a connection by its ALPN protocol, and return the link or bulk connection to serve.
 
         Return None if nothing is left to do, as after a join request, which is handled here.

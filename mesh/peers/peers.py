@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, aclosing, asynccontextmanager
 import trio
 
 from mesh.errors import FreecloudError, RefusedError, UnreachableError
-from mesh.link.close_reason import Dismissed, LastWord, Reason
+from mesh.link.close_reason import LastWord, Reason, RejectedByPeer
 from mesh.link.hello import Hello
 from mesh.link.link import Link
 from mesh.link.link_table import LinkClosed as LinkClosed
@@ -24,19 +24,19 @@ from mesh.link.link_table import LinksLagged as LinksLagged
 from mesh.link.link_table import LinkTable
 from mesh.link.methods import Caller, Method, RequestT, ResponseT
 from mesh.link.mux_events import MuxConfig
-from mesh.link.unary import Question
+from mesh.link.unary import UnaryRequest
 from mesh.loop.batch import Batch
 from mesh.names import NodeId
 from mesh.peers.dialer import Dialer
-from mesh.peers.handshake import Greeter
-from mesh.peers.join import AdmissionDesk, SecretHandler, serve_join
+from mesh.peers.handshake import Handshaker
+from mesh.peers.join import AdmissionHandler, SecretHandler, serve_join
 from mesh.peers.join_tunnels import JoinTunnels
 from mesh.peers.link_runner import LinkRunner
 from mesh.peers.listener import Port
 from mesh.peers.path_status import PeerPath, describe_path
 from mesh.peers.peer_statistics import PeersStatistics, statistics_of
-from mesh.peers.relay import Bridge
-from mesh.rpc.bulk_server import LineService
+from mesh.peers.relay import LinkRelay
+from mesh.rpc.bulk_server import BulkServer
 from mesh.rpc.client import LinkWentAway, call_on, stream_on, tunnel_on
 from mesh.rpc.server import RpcServer
 from mesh.rpc.tunnel import Tunnel, local_tunnel
@@ -76,7 +76,7 @@ class Peers:
         hello: Callable[[], Hello],
         *,
         rng: random.Random,
-        desk: AdmissionDesk | None = None,
+        desk: AdmissionHandler | None = None,
         on_stranger: Callable[[], None] = lambda: None,
         on_last_word: Callable[[NodeId, LastWord], None] = lambda node_id, word: None,
         dial: Dialler = dial_any,
@@ -96,12 +96,12 @@ class Peers:
         self._contexts = TlsContexts(identity, trust)
         self._links = LinkTable(identity.node_id)
         self.batch = Batch()
-        self._greeter = Greeter(trust, self._links, lambda: self._hello(), self._config, self.batch)
-        self._line_service = LineService(trust, self._links, self._answer_on_line)
+        self._greeter = Handshaker(trust, self._links, lambda: self._hello(), self._config, self.batch)
+        self._line_service = BulkServer(trust, self._links, self._answer_on_line)
         self._budget = UnauthenticatedBudget(handshakes or HandshakeLimits())
         self._port = self._make_port()
         self._nursery: trio.Nursery | None = None
-        self.relay = Bridge(
+        self.relay = LinkRelay(
             identity.node_id,
             self._links,
             trust,
@@ -410,7 +410,7 @@ class Peers:
             faults=tuple(sorted((self._runner.faults + self._line_service.faults).items())),
         )
 
-    async def _answer_on_line(self, link: Link, question: Question) -> bytes:
+    async def _answer_on_line(self, link: Link, question: UnaryRequest) -> bytes:
         return await self._server.answer_on_line(self._trust, link.hello.node_id, question)
 
     async def _serve_joiner(self, tls: TlsStream, proved: Callable[[], None]) -> None:
@@ -423,7 +423,7 @@ class Peers:
 
     def _note_refusal(self, node_id: NodeId, error: FreecloudError) -> None:
         self._note_stranger(error)
-        if isinstance(error, Dismissed):
+        if isinstance(error, RejectedByPeer):
             self._on_last_word(node_id, error.word)
 
     def _note_stranger(self, error: FreecloudError) -> None:

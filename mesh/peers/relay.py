@@ -50,7 +50,7 @@ CARRIED_MAX, CARRIED_FOR_ONE_MAX = 1024, 64
 """The most links that this node relays, in total (every pair of 45 nodes) and per caller. Each takes three tasks."""
 
 
-class BridgedStream:
+class RelayedStream:
     """Adapts a tunnel to the `Stream` interface, so that it can carry a relayed link."""
 
     def __init__(self, tunnel: Tunnel) -> None:
@@ -83,7 +83,7 @@ class BridgedStream:
         await self._tunnel.aclose()
 
 
-class Bridge:
+class LinkRelay:
     """Opens connections through other members, and relays connections for them.
 
     Args:
@@ -148,7 +148,7 @@ class Bridge:
         if (link := self._leg(relay)) is None:
             raise UnreachableError(what, why="the connection to it was just lost")
         try:
-            return BridgedStream(await tunnel_on(link, BRIDGE, to.encode(), trio.current_time() + OPEN_S))
+            return RelayedStream(await tunnel_on(link, BRIDGE, to.encode(), trio.current_time() + OPEN_S))
         except LinkWentAway:
             raise UnreachableError(what, why="the connection to it was just lost") from None
         except FreecloudError as error:
@@ -163,7 +163,7 @@ class Bridge:
         return None if link is None or link.transport is Transport.RELAY or link.is_silent() else link
 
     async def _serve_landing(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
-        await self._land(BridgedStream(tunnel), caller.node_id)
+        await self._land(RelayedStream(tunnel), caller.node_id)
 
     async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         try:

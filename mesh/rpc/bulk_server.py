@@ -9,13 +9,13 @@ from contextlib import suppress
 import trio
 
 from mesh.errors import ProtocolError, RefusedError
-from mesh.link.bulk_conn import CALL_BYTES_MAX, SERVED, AlteredError, BulkLine, read_call, read_opening
+from mesh.link.bulk_conn import CALL_BYTES_MAX, SERVED, AlteredError, BulkConnection, read_call, read_opening
 from mesh.link.bulk_pool import LINES_MAX
 from mesh.link.link import Link
 from mesh.link.link_table import LinkTable
 from mesh.link.methods import deadline_in
-from mesh.link.priorities import Lane
-from mesh.link.unary import Question
+from mesh.link.priorities import Priority
+from mesh.link.unary import UnaryRequest
 from mesh.security.tls import STRANGER, TlsStream
 from mesh.security.trust import TrustStore
 
@@ -27,10 +27,10 @@ SILENT_S = 360.0
 
 NO_LINK = "line.no-link"
 
-Answer = Callable[[Link, Question], Awaitable[bytes]]
+Answer = Callable[[Link, UnaryRequest], Awaitable[bytes]]
 
 
-class LineService:
+class BulkServer:
     """Serves the bulk connections that peers open for large RPCs. Each one ends with that peer's main link.
 
     Args:
@@ -46,7 +46,7 @@ class LineService:
         self.faults: Counter[str] = Counter()
         """The number of bulk connections closed for a protocol violation, by error code."""
 
-    async def admit(self, tls: TlsStream) -> tuple[Link, BulkLine]:
+    async def admit(self, tls: TlsStream) -> tuple[Link, BulkConnection]:
         """Authorize an inbound bulk connection, and return the peer's link with it. The caller sets the timeout.
 
         Raises:
@@ -64,9 +64,9 @@ class LineService:
         stream = tls.carry_bulk()
         if link.lines_served >= SERVED_MAX or stream is None:
             raise RefusedError("too many bulk connections", code=NO_LINK)
-        return link, BulkLine(stream, mine, theirs)
+        return link, BulkConnection(stream, mine, theirs)
 
-    async def serve(self, tls: TlsStream, link: Link, line: BulkLine) -> None:
+    async def serve(self, tls: TlsStream, link: Link, line: BulkConnection) -> None:
         """Acknowledge a bulk connection and serve its calls until it or the link closes. The link must be open."""
         ended = trio.Event()
         link.lines_served += 1
@@ -76,7 +76,7 @@ class LineService:
         finally:
             link.lines_served -= 1
 
-    async def _serve(self, tls: TlsStream, link: Link, line: BulkLine, ended: trio.Event) -> None:
+    async def _serve(self, tls: TlsStream, link: Link, line: BulkConnection, ended: trio.Event) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
@@ -91,7 +91,7 @@ class LineService:
         finally:
             ended.set()
 
-    async def _read(self, link: Link, line: BulkLine, nursery: trio.Nursery) -> None:
+    async def _read(self, link: Link, line: BulkConnection, nursery: trio.Nursery) -> None:
         """Read requests, at most one ahead. Reading continues during a call, to detect that the caller disconnects."""
         answered = trio.Event()
         answered.set()
@@ -99,7 +99,7 @@ class LineService:
             answered = trio.Event()
             nursery.start_soon(self._reply, link, line, question, answered, nursery.cancel_scope)
 
-    async def _next_question(self, line: BulkLine, answered: trio.Event) -> Question | None:
+    async def _next_question(self, line: BulkConnection, answered: trio.Event) -> UnaryRequest | None:
         """Return the next request once the previous response is sent, or None on EOF or timeout."""
         with trio.move_on_after(SILENT_S):
             length = await line.next_length()
@@ -114,11 +114,16 @@ class LineService:
                 return None
             remaining_ms, method, request = read_call(message)
             await answered.wait()
-            return Question(0, Lane.BULK, deadline_in(remaining_ms), method, request)
+            return UnaryRequest(0, Priority.BULK, deadline_in(remaining_ms), method, request)
         return None
 
     async def _reply(
-        self, link: Link, line: BulkLine, question: Question, answered: trio.Event, line_scope: trio.CancelScope
+        self,
+        link: Link,
+        line: BulkConnection,
+        question: UnaryRequest,
+        answered: trio.Event,
+        line_scope: trio.CancelScope,
     ) -> None:
         reply = await self._answer(link, question)
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError), trio.move_on_after(SILENT_S):

@@ -39,7 +39,7 @@ from mesh.link.methods import (
     remaining_ms,
 )
 from mesh.link.mux_events import ResetReason
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.link.unary import QUESTION_BYTES_MAX, Unanswered
 from mesh.rpc.tunnel import RemoteTunnel
 
@@ -57,7 +57,7 @@ async def call_on(link: Link, method: Method[RequestT, ResponseT], request: Requ
         OutcomeUnknown: The link was lost after the request was sent.
         FreecloudError: The remote handler raised this error.
     """
-    is_bulk = method.lane is Lane.BULK
+    is_bulk = method.lane is Priority.BULK
     parts = method.codec.encode_parts(request) if is_bulk else [method.codec.encode(request)]
     if trio.current_time() >= deadline:
         raise DeadlineError(f"{method.name} timed out before it was sent")
@@ -121,7 +121,7 @@ async def _reply_on(stream: MuxStream, method: Method[Any, Any], payload: bytes 
     return reply
 
 
-class Answers(Generic[ResponseT]):
+class ResponseStream(Generic[ResponseT]):
     """An async iterator over the responses of a streaming call. It raises the same errors as a unary call."""
 
     def __init__(self, stream: MuxStream, method: Method[Any, ResponseT], deadline: float) -> None:
@@ -129,7 +129,7 @@ class Answers(Generic[ResponseT]):
         self._method = method
         self._deadline = deadline
 
-    def __aiter__(self) -> Answers[ResponseT]:
+    def __aiter__(self) -> ResponseStream[ResponseT]:
         return self
 
     async def __anext__(self) -> ResponseT:
@@ -147,7 +147,7 @@ class Answers(Generic[ResponseT]):
 @asynccontextmanager
 async def stream_on(
     link: Link, method: Method[RequestT, ResponseT], request: RequestT, deadline: float
-) -> AsyncIterator[Answers[ResponseT]]:
+) -> AsyncIterator[ResponseStream[ResponseT]]:
     """Start a streaming call and yield an iterator over its responses. Leaving the block cancels the call.
 
     Raises:
@@ -160,7 +160,7 @@ async def stream_on(
             await stream.send(payload, end=True)
         except StreamBroken as broken:
             _explain(broken, stream, method.name)
-        yield Answers(stream, method, deadline)
+        yield ResponseStream(stream, method, deadline)
 
 
 async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> RemoteTunnel:
@@ -173,15 +173,15 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
     """
     opening = RPC.encode(OpenTunnel(kind, header, remaining_ms(deadline)))
     with trio.move_on_at(deadline):
-        await link.acquire(Lane.BULK)
+        await link.acquire(Priority.BULK)
         try:
             if not link.open:
                 raise LinkWentAway
-            stream = link.open_stream(Lane.BULK, opening)
+            stream = link.open_stream(Priority.BULK, opening)
         except BaseException:
-            link.release(Lane.BULK)
+            link.release(Priority.BULK)
             raise
-        stream.on_closed = lambda: link.release(Lane.BULK)
+        stream.on_closed = lambda: link.release(Priority.BULK)
         try:
             reply = await stream.receive(FAILURE_BYTES_MAX)
             if reply is None or reply[:1] not in (ANSWER, FAILURE):
@@ -199,7 +199,9 @@ async def tunnel_on(link: Link, kind: str, header: bytes, deadline: float) -> Re
 
 
 @asynccontextmanager
-async def _stream(link: Link, lane: Lane, header: bytes, deadline: float = float("inf")) -> AsyncIterator[MuxStream]:
+async def _stream(
+    link: Link, lane: Priority, header: bytes, deadline: float = float("inf")
+) -> AsyncIterator[MuxStream]:
     with trio.move_on_at(deadline) as waiting:
         await link.acquire(lane)
     if waiting.cancelled_caught:

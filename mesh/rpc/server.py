@@ -24,12 +24,12 @@ from mesh.errors import LIMIT, DeadlineError, FreecloudError, ProtocolError, Ref
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import ANSWER, FAILURE, RPC, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
 from mesh.link.methods import Caller as Caller
+from mesh.link.methods import CallType as Shape
 from mesh.link.methods import Method as Method
-from mesh.link.methods import Shape as Shape
 from mesh.link.mux_events import ResetReason
-from mesh.link.priorities import Lane as Lane
-from mesh.link.unary import Question, Questions
-from mesh.loop.future import Waiting
+from mesh.link.priorities import Priority as Lane
+from mesh.link.unary import UnaryCalls, UnaryRequest
+from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.rpc.failures import leaves_of, sole_error, told
 from mesh.rpc.tunnel import LocalTunnel, RemoteTunnel, Tunnel
@@ -112,7 +112,7 @@ class RpcServer:
             raise AssertionError(f"{method.name} cannot be answered promptly")
 
         async def wait(caller: Caller, request: RequestT) -> ResponseT:
-            waiting = Waiting[ResponseT]()
+            waiting = OneShotFuture[ResponseT]()
             handler(caller, request, waiting.give)
             return await waiting.wait()
 
@@ -230,7 +230,7 @@ class RpcServer:
             return
         handler(caller, request)
 
-    def take_question(self, trust: TrustStore, peer: Caller, questions: Questions, question: Question) -> None:
+    def take_question(self, trust: TrustStore, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
         """Handle a single-frame unary call: inline if it has a fast-path handler, otherwise in a new task."""
         caller = Caller(peer.node_id, question.deadline)
         prompt = self._prompt.get(question.method)
@@ -243,14 +243,14 @@ class RpcServer:
         except FreecloudError as error:
             questions.answer(question, self._failure(error))
 
-    async def answer_on_line(self, trust: TrustStore, node_id: NodeId, question: Question) -> bytes:
+    async def answer_on_line(self, trust: TrustStore, node_id: NodeId, question: UnaryRequest) -> bytes:
         """Handle a call from a bulk connection and return the encoded reply. Cancelled if the caller gives up."""
         caller = Caller(node_id, question.deadline)
         reply = await self._reply_to(trust, caller, question, trio.CancelScope())
         return self._failure(_late(question.method)) if reply is None else reply
 
     async def _answer_question(
-        self, trust: TrustStore, caller: Caller, questions: Questions, question: Question, scope: trio.CancelScope
+        self, trust: TrustStore, caller: Caller, questions: UnaryCalls, question: UnaryRequest, scope: trio.CancelScope
     ) -> None:
         reply = await self._reply_to(trust, caller, question, scope)
         if reply is None:
@@ -258,7 +258,7 @@ class RpcServer:
         questions.answer(question, reply)
 
     async def _reply_to(
-        self, trust: TrustStore, caller: Caller, question: Question, scope: trio.CancelScope
+        self, trust: TrustStore, caller: Caller, question: UnaryRequest, scope: trio.CancelScope
     ) -> bytes | None:
         """Run a unary handler and return the encoded response or error, or None on timeout or cancellation."""
         scope.deadline = min(caller.deadline, trio.current_time() + UNARY_S_MAX)
@@ -276,7 +276,7 @@ class RpcServer:
                 return self._failure(sole_error(error))
         return None
 
-    def _read_question(self, trust: TrustStore, caller: Caller, question: Question) -> tuple[Method[Any, Any], Any]:
+    def _read_question(self, trust: TrustStore, caller: Caller, question: UnaryRequest) -> tuple[Method[Any, Any], Any]:
         method, _ = self._admit(trust, caller, question.method, Shape.UNARY)
         if method.lane is not question.lane:
             raise ProtocolError(f"{method.name} was called with the wrong priority")

@@ -11,7 +11,7 @@ DOUBLED_MAX = 10
 """The cap on the back-off exponent. It is high enough to exceed any configured maximum delay."""
 
 
-class Guesses:
+class AuthThrottle:
     """Counts failed logins per client, and computes when each client may try again.
 
     Args:

@@ -29,7 +29,7 @@ FAILED_S, FAILED_MAX = 30.0, 4096
 LOOPBACK = frozenset(("127.0.0.1", "::1"))
 
 
-class Repute(IntEnum):
+class Reputation(IntEnum):
     """The reputation of a source address. Unauthenticated connections with a lower value are evicted first."""
 
     FAILED = 0
@@ -37,7 +37,7 @@ class Repute(IntEnum):
     MEMBER = 2
 
 
-PLACES_A_SECOND = {Repute.FAILED: 50, Repute.UNKNOWN: 250}
+PLACES_A_SECOND = {Reputation.FAILED: 50, Reputation.UNKNOWN: 250}
 """The handshakes per second that all addresses of a reputation share. One may cost 1 ms of TLS; refusing is cheap."""
 
 
@@ -66,7 +66,7 @@ class BudgetStatistics:
         return sum(count for _, count in self.by_limit)
 
 
-class Place:
+class HandshakeSlot:
     """An unauthenticated connection's slot. Its handshake runs in `scope`, which a timeout or eviction cancels."""
 
     def __init__(self, source: str, deadline: float) -> None:
@@ -84,7 +84,7 @@ class UnauthenticatedBudget:
 
     def __init__(self, limits: HandshakeLimits) -> None:
         self.limits = limits
-        self._places: dict[Place, None] = {}  # the oldest first
+        self._places: dict[HandshakeSlot, None] = {}  # the oldest first
         self._crowds: Counter[str] = Counter()
         self._failed_until: OrderedDict[str, float] = OrderedDict()
         self._spent_until = dict.fromkeys(PLACES_A_SECOND, -inf)
@@ -109,7 +109,7 @@ class UnauthenticatedBudget:
         self._came_from = {member: source for member, source in self._came_from.items() if is_member(member)}
         self._of_members = None
 
-    def enter(self, address: str) -> Place | None:
+    def enter(self, address: str) -> HandshakeSlot | None:
         """Allocate a slot for a connection from an IP address or a relaying member's id. Return None to refuse it."""
         source, now = source_of(address), trio.current_time()
         # All nodes behind a relay may connect at once. Those beyond `address_max` are the first to be evicted.
@@ -124,16 +124,16 @@ class UnauthenticatedBudget:
         if len(self._places) >= self.limits.total_max:
             least = min(self._places, key=lambda place: self._promise(place, now))
             self._refused["limit.handshakes"] += 1
-            if repute is not Repute.MEMBER and self._promise(least, now)[0] is Repute.MEMBER:
+            if repute is not Reputation.MEMBER and self._promise(least, now)[0] is Reputation.MEMBER:
                 return None
             self.leave(least)
             least.scope.cancel()
-        place = Place(source, now + self.limits.time_s)
+        place = HandshakeSlot(source, now + self.limits.time_s)
         self._places[place] = None
         self._crowds[source] += 1
         return place
 
-    def proved(self, place: Place, member: NodeId | None = None) -> None:
+    def proved(self, place: HandshakeSlot, member: NodeId | None = None) -> None:
         """Free the slot of a connection that has authenticated, and clear any failure recorded for its address."""
         self._free(place)
         self._failed_until.pop(place.source, None)
@@ -141,7 +141,7 @@ class UnauthenticatedBudget:
             self._came_from[member] = place.source
             self._of_members = None
 
-    def leave(self, place: Place) -> None:
+    def leave(self, place: HandshakeSlot) -> None:
         """Free the slot of a connection that did not authenticate, and penalize its address. A no-op after `proved`."""
         if not self._free(place):
             return
@@ -155,7 +155,7 @@ class UnauthenticatedBudget:
     def statistics(self) -> BudgetStatistics:
         return BudgetStatistics(len(self._places), tuple(sorted(self._refused.items())))
 
-    def _free(self, place: Place) -> bool:
+    def _free(self, place: HandshakeSlot) -> bool:
         if place not in self._places:
             return False
         del self._places[place]
@@ -164,16 +164,16 @@ class UnauthenticatedBudget:
             del self._crowds[place.source]
         return True
 
-    def _repute(self, source: str, now: float) -> Repute:
+    def _repute(self, source: str, now: float) -> Reputation:
         if self._of_members is None:
             self._of_members = set(LOOPBACK).union(self._came_from.values(), *self._listens_at.values())
         if source in self._of_members or source in self._listens_at:
-            return Repute.MEMBER
-        return Repute.FAILED if now < self._failed_until.get(source, -inf) else Repute.UNKNOWN
+            return Reputation.MEMBER
+        return Reputation.FAILED if now < self._failed_until.get(source, -inf) else Reputation.UNKNOWN
 
-    def _take_turn(self, repute: Repute, now: float) -> bool:
+    def _take_turn(self, repute: Reputation, now: float) -> bool:
         """Take a token from this reputation's rate limiter, whose burst is the slot count. Return False if empty."""
-        if repute is Repute.MEMBER:
+        if repute is Reputation.MEMBER:
             return True
         rate = PLACES_A_SECOND[repute]
         spent_until = max(self._spent_until[repute], now - self.limits.total_max / rate)
@@ -182,13 +182,13 @@ class UnauthenticatedBudget:
         self._spent_until[repute] = spent_until + 1 / rate
         return True
 
-    def _promise(self, place: Place, now: float) -> tuple[Repute, bool, int, Progress]:
+    def _promise(self, place: HandshakeSlot, now: float) -> tuple[Reputation, bool, int, Progress]:
         """Return a connection's eviction key. The lowest is evicted first, and the oldest among equals.
 
         A source that exceeds the per-address limit, as loopback can, gets the worst reputation.
         """
         crowd = self._crowds[place.source]
-        repute = Repute.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)
+        repute = Reputation.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)
         return repute, place.progress > Progress.SILENT, -crowd, place.progress
 
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from mesh.dataclass import dataclass
 from query.attached.address import Address
 from query.attached.transport import WOULD_BLOCK, cannot_connect, channel_binding, is_private, open_socket
-from query.backend import Notice, Standing
+from query.backend import Notice, TransactionStatus
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.client_protocol import (
@@ -23,9 +23,9 @@ from query.pgwire.client_protocol import (
     Failed,
     LoginPolicy,
     Ready,
+    ServerNotice,
     TextRow,
     TextRows,
-    Told,
 )
 from query.pgwire.scram import NONCE_BYTES
 
@@ -99,7 +99,7 @@ class InstanceClient:
         while not isinstance(event := self._next_event(), Ready):
             if isinstance(event, Failed):
                 raise self._redacted(event.error)
-            if isinstance(event, Told):
+            if isinstance(event, ServerNotice):
                 self.notices.append(event.notice)
         if not self.protocol.is_authenticated:
             raise cannot_connect(address, "the server skipped authentication")
@@ -176,7 +176,7 @@ class InstanceClient:
             if failure is None and error.sqlstate == "08006":
                 raise
             raise self._broken((failure or error).what) from None
-        self.is_in_transaction = event.standing is not Standing.IDLE
+        self.is_in_transaction = event.standing is not TransactionStatus.IDLE
         if failure is not None:
             raise failure
         return results

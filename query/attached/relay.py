@@ -19,14 +19,14 @@ from query.attached.boundaries import Boundaries
 from query.attached.client import CANCEL_S, CHUNK_BYTES, InstanceClient
 from query.attached.transport import WOULD_BLOCK
 from query.attached.urls import InstanceUrls
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.catalog.definitions import Instance
 from query.errors import SqlError
 from query.pgwire import replies
-from query.pgwire.client_line import ClientGone, Line
 from query.pgwire.framing import FatalError
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.server import RelayedSession
+from query.pgwire.transport import ClientGone, ClientTransport
 
 GONE_S = 10.0
 """A statement whose client has left is cancelled after this long."""
@@ -91,14 +91,14 @@ class Relay(RelayedSession):
             raise FatalError("08001", what, detail=f"Earlier logins to it did not finish within {QUEUE_S:g} s.")
         return self._client.protocol.process
 
-    async def run(self, protocol: ServerProtocol, line: Line, key: bytes) -> None:
+    async def run(self, protocol: ServerProtocol, line: ClientTransport, key: bytes) -> None:
         client = self._client
         assert client is not None, "`connect` comes first"
         for notice in client.notices:
             protocol.say(replies.notice_response(notice))
         for name, value in client.protocol.parameters.items():
             protocol.say(replies.parameter_status(name, value))
-        await line.send(protocol.take_output() + key + replies.READY[Standing.IDLE])
+        await line.send(protocol.take_output() + key + replies.READY[TransactionStatus.IDLE])
         with self._scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._to_server, client.socket, line, protocol.take_input())
@@ -138,7 +138,7 @@ class Relay(RelayedSession):
                 self._client.socket.close()
             self._on_close(self)
 
-    async def _to_server(self, server: socket.socket, line: Line, chunk: bytes) -> None:
+    async def _to_server(self, server: socket.socket, line: ClientTransport, chunk: bytes) -> None:
         try:
             while True:
                 if chunk:
@@ -157,7 +157,9 @@ class Relay(RelayedSession):
                 await self._answered.wait()
             self.end(stopping)
 
-    async def _to_client(self, server: socket.socket, line: Line, chunk: bytes, executed: memoryview) -> None:
+    async def _to_client(
+        self, server: socket.socket, line: ClientTransport, chunk: bytes, executed: memoryview
+    ) -> None:
         boundaries = self._boundaries
         try:
             while chunk := chunk or await _receive(server):

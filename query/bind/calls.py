@@ -12,7 +12,7 @@ from math import isfinite
 from sys import float_info
 from typing import TYPE_CHECKING
 
-from query.bind.blanks import PAD, as_written, evened, fitting, width_of
+from query.bind.char_padding import PAD, as_written, evened, fitting, width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.collations import check_collated, collated
 from query.bind.equalities import INTEGERS

@@ -10,14 +10,14 @@ from dataclasses import replace
 from functools import partial
 
 from query.bind.arbiters import arbiters
-from query.bind.blanks import PADDED, storable
+from query.bind.char_padding import PADDED, storable
 from query.bind.coercions import located
 from query.bind.expanded_values import expanded_values
 from query.bind.inserted_parameters import with_typed_parameters
 from query.bind.row_versions import with_xmax
-from query.bind.scope import Clause, Common, Namespace, Scope
+from query.bind.scope import Clause, Namespace, Scope, VisibleCte
 from query.bind.sources import refuse_lateral
-from query.bind.through_views import Changed, ThroughViews, refuse_computed, with_defaults_of_view
+from query.bind.updatable_views import DmlTarget, UpdatableViewBinder, refuse_computed, with_defaults_of_view
 from query.bound.bound import (
     Apply,
     Bound,
@@ -51,14 +51,14 @@ EXCLUDED = "excluded"
 ALWAYS = "an identity column defined as GENERATED ALWAYS"
 
 
-class ChangeBinder(ThroughViews):
+class ChangeBinder(UpdatableViewBinder):
     """Binds INSERT, UPDATE and DELETE. Use one instance per statement."""
 
     into: Table | None = None
     """Of an UPDATE whose rows get another definition, which the catalog does not have yet: ALTER COLUMN … TYPE."""
 
     def change(
-        self, written: tree.Insert | tree.Update | tree.Delete, around: Mapping[str, Common] | None = None
+        self, written: tree.Insert | tree.Update | tree.Delete, around: Mapping[str, VisibleCte] | None = None
     ) -> BoundChange:
         """What the statement means; `around` are the queries of the WITH that it stands in."""
         scope = Scope(common=dict(around or {}))
@@ -265,7 +265,7 @@ class ChangeBinder(ThroughViews):
 
     def _changed_rows(
         self, written: tree.Update | tree.Delete, relation: Table | View, scope: Scope
-    ) -> tuple[Changed, int, BoundSource, Bound | None]:
+    ) -> tuple[DmlTarget, int, BoundSource, Bound | None]:
         alias = tree.Alias(written.alias) if written.alias else None
         source = self.context.new_source()
         kind, privileges = ("update", "wr") if isinstance(written, tree.Update) else ("delete", "dr")

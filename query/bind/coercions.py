@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
-from query.bind.blanks import PADDED, evened, with_blanks
+from query.bind.char_padding import PADDED, evened, with_blanks
 from query.bind.context import Context
 from query.bind.folding import folded
 from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread, RowOf
@@ -34,7 +34,7 @@ from query.types import (
     enum_of,
 )
 from query.values.codecs import codec_of
-from query.values.date_words import speaks_of_now
+from query.values.date_tokens import speaks_of_now
 
 TIMES = (DATE, TIME, TIMETZ, TIMESTAMP, TIMESTAMPTZ)
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from string import ascii_lowercase, ascii_uppercase
 
-from query.bind.blanks import misses_blanks, padded
+from query.bind.char_padding import misses_blanks, padded
 from query.bind.context import Context
 from query.bind.folding import folded
 from query.bound.bound import Apply, Bound, Constant

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.coercions import Coercions, located
-from query.bind.rows_compared import is_missing
+from query.bind.row_comparisons import is_missing
 from query.bind.scope import Scope
 from query.bound.bound import Among, Bound, ColumnOf, Constant, Input, IsSame, Logic, RowOf
 from query.bound.bound_parts import within

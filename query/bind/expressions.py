@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from query.bind.array_casts import as_vector, each_cast, with_cast_items
-from query.bind.blanks import PADDED, evened, width_of
+from query.bind.char_padding import PADDED, evened, width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.collations import collated, note_collation
 from query.bind.context import refuse_row_type
 from query.bind.equalities import Equalities
 from query.bind.extension_calls import operator_called
 from query.bind.folding import folded
-from query.bind.guesses import missing_column, missing_relation
+from query.bind.name_hints import missing_column, missing_relation
 from query.bind.records import fields_are_null, fields_of, taken_apart
-from query.bind.rows_compared import is_constructor, records_compared, rows_compared
+from query.bind.row_comparisons import is_constructor, records_compared, rows_compared
 from query.bind.scope import Relation, Scope
 from query.bound.bound import (
     Apply,

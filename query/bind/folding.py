@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from dataclasses import fields, is_dataclass, replace
 from typing import Any
 
-from query.bind.blanks import misses_blanks, padded
+from query.bind.char_padding import misses_blanks, padded
 from query.bind.context import Context
 from query.bound.bound import Apply, Bound, Choice, Constant, Failing, FirstKnown, Logic, Relabel, Reread
-from query.context.interrupts import NotBrief, call_briefly
+from query.context.interrupts import CpuBudgetExceeded, call_briefly
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
@@ -105,7 +105,7 @@ def applied(value: Apply, context: Context) -> Bound:
         given.insert(0, tuple(constant.type for constant in constants))
     try:
         result: Value = call_briefly(scalar.call, given)
-    except NotBrief:
+    except CpuBudgetExceeded:
         context.slow.add(value.function)
         return value
     except SqlError as error:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.bind.blanks import width_of
 from query.bind.calls import Calls
+from query.bind.char_padding import width_of
 from query.bind.coercions import located
 from query.bind.collations import check_collated
 from query.bind.extension_calls import function_called, is_of_extension

@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.bind.blanks import PADDED, with_blanks
 from query.bind.calls import nulls_first
+from query.bind.char_padding import PADDED, with_blanks
 from query.bind.coercions import common_typmod, located
 from query.bind.expanded_values import expanded_values
 from query.bind.folding import refuse_failing
 from query.bind.grouping import Grouping
-from query.bind.guesses import missing_relation
-from query.bind.listed_rows import ListedRows
 from query.bind.locking import with_locks
+from query.bind.name_hints import missing_relation
 from query.bind.records import fields_of, taken_apart
 from query.bind.recursion import explained, in_order, no_aggregates, speaks_of
 from query.bind.result_names import name_of
-from query.bind.scope import Clause, Common, Scope, Visible
+from query.bind.scope import Clause, Scope, VisibleColumn, VisibleCte
+from query.bind.set_returning import SetReturningCalls
 from query.bind.sources import Sources
 from query.bound.bound import (
     Aggregated,
@@ -113,14 +113,14 @@ class Binder(Sources, Grouping):
         for each in in_order(query.common) if query.recursive else query.common:
             if each.name in scope.common:
                 raise SqlError("42712", f'WITH query name "{each.name}" specified more than once', position=each.at + 1)
-            if not isinstance(each.statement, tree.Query):  # `bind.together` has all that can stand here
+            if not isinstance(each.statement, tree.Query):  # `query.bind.modifying_ctes` has all that can stand here
                 raise unsupported("a data-modifying statement in this WITH clause", position=each.at + 1)
             number = self.context.new_source()
             bound = self._recursive(each, each.statement, number, scope) if query.recursive else None
             with explained(query.common):
                 inner = bound or BoundCommon(number, self.query(each.statement, scope), materialized=each.materialized)
             outputs = renamed(inner.query.outputs, each.columns, each.name, each.at)
-            scope.common[each.name] = Common(number, outputs)
+            scope.common[each.name] = VisibleCte(number, outputs)
             found.append(inner)
         return tuple(found)
 
@@ -134,7 +134,7 @@ class Binder(Sources, Grouping):
         outputs = renamed(first.outputs, each.columns, each.name, each.at)
         known = tuple(replace(output, type=self.known(Constant(output.type, None)).type) for output in outputs)
         inner = Scope(outer=scope)
-        inner.common[each.name] = Common(number, known)
+        inner.common[each.name] = VisibleCte(number, known)
         second = self.query(query.body.right, inner)
         if isinstance(second.body, BoundSelect) and second.body.is_grouped and speaks_of(each.name, query.body.right):
             raise no_aggregates(query.body.right)
@@ -267,7 +267,7 @@ class Binder(Sources, Grouping):
                 wrong = error
         scope.clause = clause = Clause("SELECT", aggregates=True, windows=True)
         scope.queries = {} if written.group_by or written.distinct is not None else None
-        scope.rows = rows = ListedRows(self.context.new_source())
+        scope.rows = rows = SetReturningCalls(self.context.new_source())
         targets, outputs = self._targets(written.targets, scope, resolves=resolves or written.distinct is not None)
         if wrong is not None:
             raise wrong
@@ -324,7 +324,7 @@ class Binder(Sources, Grouping):
             outputs.append(self._output(each, value, scope))
         return targets, outputs
 
-    def _all_columns(self, name: tree.Name, scope: Scope) -> Sequence[Visible]:
+    def _all_columns(self, name: tree.Name, scope: Scope) -> Sequence[VisibleColumn]:
         *qualifiers, _ = name.parts
         if not qualifiers:
             if not scope.namespace.relations:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from query.bind.blanks import PADDED
+from query.bind.char_padding import PADDED
 from query.bound.bound import Apply, Bound, Constant, IsWhat, Logic, RowOf
 from query.bound.routine_calls import Field, shape_of
 from query.bound.volatile import once

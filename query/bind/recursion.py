@@ -88,14 +88,14 @@ def _check(each: tree.CommonTable, query: tree.Query) -> None:
     if not isinstance(body, tree.Combined) or body.operator != "union":
         what = f'recursive query "{each.name}" does not have the form non-recursive-term UNION [ALL] recursive-term'
         raise SqlError("42P19", what, position=each.at + 1)
-    looking = _Looking(each.name)
+    looking = _RecursionChecker(each.name)
     looking.look(body.left, FIRST)
     if query.locking:
         raise SqlError("0A000", "FOR UPDATE/SHARE in a recursive query is not implemented")
     looking.look(replace(query, body=body.right.body, common=(*query.common, *body.right.common)), ALLOWED)
 
 
-class _Looking:
+class _RecursionChecker:
     """Checks that a recursive CTE references itself at most once, and only in an allowed position."""
 
     def __init__(self, name: str) -> None:

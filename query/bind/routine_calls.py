@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
-from query.bind.blanks import with_blanks
+from query.bind.char_padding import with_blanks
 from query.bind.coercions import located
 from query.bind.context import STORED_CLAUSES, Context
 from query.bind.extension_calls import extensions_for, function_called

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from query.bind.scope import Namespace, Visible
+from query.bind.scope import Namespace, VisibleColumn
 from query.bound.bound import Apply, ColumnOf, Output
 from query.parse import tree
 from query.parse.rewriting import nodes
@@ -21,7 +21,7 @@ def with_xmax(namespace: Namespace, source: int, returning: Sequence[tree.Target
     uses = sum(isinstance(node, tree.Name) and _is_xmax(node) for node in found)
     if not uses or uses != sum(isinstance(node, tree.Operation) and _compares_with_zero(node) for node in found):
         return namespace
-    xmax = Visible("xmax", Apply(XID, "upserted_xmax", (ColumnOf(TID, source, 0),)), Output("xmax", XID))
+    xmax = VisibleColumn("xmax", Apply(XID, "upserted_xmax", (ColumnOf(TID, source, 0),)), Output("xmax", XID))
     relations = tuple(replace(each, hidden=(*each.hidden, xmax)) for each in namespace.relations)
     return replace(namespace, relations=relations)
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import field, replace
 
 from mesh.dataclass import dataclass
-from query.bind.listed_rows import ListedRows
+from query.bind.set_returning import SetReturningCalls
 from query.bound.bound import Bound, ColumnOf, Output
 from query.errors import SqlError, unsupported
 from query.parse import tree
@@ -20,7 +20,7 @@ OF_VERSIONS = ("xmin", "xmax", "cmin", "cmax")
 
 
 @dataclass(frozen=True, slots=True)
-class Visible:
+class VisibleColumn:
     """A column that is in scope, with the expression that its name resolves to."""
 
     name: str
@@ -34,8 +34,8 @@ class Relation:
 
     name: str  # "": none, such as a join
     schema: str  # of a table without an alias
-    columns: tuple[Visible, ...]
-    hidden: tuple[Visible, ...] = ()
+    columns: tuple[VisibleColumn, ...]
+    hidden: tuple[VisibleColumn, ...] = ()
     """System columns, which `*` does not mean."""
     is_scalar: bool = False
     """Whether it is a single function with a scalar result: its name then means that value, not a record."""
@@ -51,7 +51,7 @@ class Namespace:
     """
 
     relations: tuple[Relation, ...] = ()
-    columns: tuple[Visible, ...] = ()
+    columns: tuple[VisibleColumn, ...] = ()
 
     def around(self, other: Namespace) -> Namespace:
         """Both of them for a lateral relation within; an alias may still hide names that come twice."""
@@ -59,13 +59,13 @@ class Namespace:
 
     def with_nulls(self) -> Namespace:
         """The same behind an outer join, where there may be no row: each column can be NULL."""
-        known: dict[int, Visible] = {}
+        known: dict[int, VisibleColumn] = {}
 
-        def column(visible: Visible) -> Visible:
+        def column(visible: VisibleColumn) -> VisibleColumn:
             if id(visible) not in known:
                 value, output = visible.value, visible.output
                 value = replace(value, not_null=False) if isinstance(value, ColumnOf) else value
-                known[id(visible)] = Visible(visible.name, value, replace(output, not_null=False))
+                known[id(visible)] = VisibleColumn(visible.name, value, replace(output, not_null=False))
             return known[id(visible)]
 
         relations = (replace(each, columns=tuple(map(column, each.columns))) for each in self.relations)
@@ -81,7 +81,7 @@ class Namespace:
 
 
 @dataclass(frozen=True, slots=True)
-class Common:
+class VisibleCte:
     """A CTE that is in scope."""
 
     number: int
@@ -112,19 +112,19 @@ class Scope:
 
     namespace: Namespace = field(default_factory=Namespace)
     outer: Scope | None = None
-    common: dict[str, Common] = field(default_factory=dict)
+    common: dict[str, VisibleCte] = field(default_factory=dict)
     clause: Clause = field(default_factory=lambda: Clause("SELECT"))
     lateral: bool = False
     was_used: bool = False  # from a query within
     windows: dict[str, tree.Window] = field(default_factory=dict)
-    rows: ListedRows | None = None
+    rows: SetReturningCalls | None = None
     """Functions of SELECT's list that give rows, as they are found; None: none can stand here."""
     queries: dict[object, Bound] | None = None
     """Expressions with a query, by their shapes; None: it does not matter here which of them are equal."""
     ambiguous: str | None = None
     """A name that two of its relations have, which is wrong only for who uses it."""
 
-    def column(self, name: str, at: int) -> Visible | None:
+    def column(self, name: str, at: int) -> VisibleColumn | None:
         """A column by its own name alone; None: there is none of it."""
         found = [column for column in self.namespace.columns if column.name == name]
         if not found:
@@ -139,7 +139,7 @@ class Scope:
             self.outer.was_used = True
         return inner
 
-    def column_of(self, relation: str, name: str, at: int, schema: str = "") -> Visible | None:
+    def column_of(self, relation: str, name: str, at: int, schema: str = "") -> VisibleColumn | None:
         """A column by its relation's name and its own.
 
         Raises:
@@ -172,18 +172,18 @@ class Scope:
             self.outer.was_used = True
         return found
 
-    def with_name(self, name: str) -> Common | None:
+    def with_name(self, name: str) -> VisibleCte | None:
         """The query of WITH that has this name here."""
         if name in self.common:
             return self.common[name]
         return self.outer.with_name(name) if self.outer is not None else None
 
 
-def renamed(columns: Iterable[Visible], names: tuple[str, ...], relation: str) -> tuple[Visible, ...]:
+def renamed(columns: Iterable[VisibleColumn], names: tuple[str, ...], relation: str) -> tuple[VisibleColumn, ...]:
     """The columns under the names of an alias: `t AS x(a, b)`; those without one keep theirs."""
     known = tuple(columns)
     if len(names) > len(known):
         what = f'table "{relation}" has {len(known)} columns available but {len(names)} columns specified'
         raise SqlError("42P10", what)
-    new = (Visible(name, column.value, column.output) for name, column in zip(names, known, strict=False))
+    new = (VisibleColumn(name, column.value, column.output) for name, column in zip(names, known, strict=False))
     return (*new, *known[len(names) :])

@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from query.bind.blanks import width_of
+from query.bind.char_padding import width_of
 from query.bind.coercions import common_typmod, located
 from query.bind.function_sources import FunctionSources
-from query.bind.scope import Clause, Namespace, Relation, Scope, Visible, renamed
+from query.bind.scope import Clause, Namespace, Relation, Scope, VisibleColumn, renamed
 from query.bound.bound import (
     Bound,
     BoundQuery,
@@ -107,8 +107,8 @@ class Sources(FunctionSources):
     def row_columns(self, table: Table, source: int, alias: tree.Alias | None, schema: str, at: int) -> Namespace:
         """What the rows of a table make known that lie there already."""
         known = self.table_columns(table, source, alias, schema, at)
-        place = Visible("ctid", ColumnOf(TID, source, 0), Output("ctid", TID, table=table.oid))
-        stamp = Visible(STAMP, ColumnOf(INT8, source, -1), Output(STAMP, INT8))
+        place = VisibleColumn("ctid", ColumnOf(TID, source, 0), Output("ctid", TID, table=table.oid))
+        stamp = VisibleColumn(STAMP, ColumnOf(INT8, source, -1), Output(STAMP, INT8))
         (relation,) = known.relations
         return Namespace((replace(relation, hidden=(*relation.hidden, place, stamp)),), known.columns)
 
@@ -119,9 +119,9 @@ class Sources(FunctionSources):
             if column.is_visible:
                 value = ColumnOf(column.type, source, column.number, column.typmod, column.not_null)
                 output = Output(column.name, column.type, column.typmod, table.oid, column.number, column.not_null)
-                columns.append(Visible(column.name, value, output))
+                columns.append(VisibleColumn(column.name, value, output))
         known = aliased(tuple(columns), alias, table.name, schema, at)
-        number = Visible("tableoid", Constant(OID, table.oid), Output("tableoid", OID, table=table.oid))
+        number = VisibleColumn("tableoid", Constant(OID, table.oid), Output("tableoid", OID, table=table.oid))
         return Namespace((replace(known.relations[0], hidden=(number,)),), known.columns)
 
     def view_query(self, view: View) -> BoundQuery:
@@ -174,7 +174,7 @@ class Sources(FunctionSources):
         source = self.context.new_source()
         named = self.named(source, columns_of(found), written.alias, found.name, found.schema, written.at)
         number = ColumnOf(OID, source, len(found.columns) + 1)
-        hidden = (Visible("tableoid", number, Output("tableoid", OID, table=found.oid)),)
+        hidden = (VisibleColumn("tableoid", number, Output("tableoid", OID, table=found.oid)),)
         namespace = Namespace((replace(named.relations[0], hidden=hidden),), named.columns)
         return SystemScan(source, f"{found.schema}.{found.name}"), namespace
 
@@ -198,7 +198,7 @@ class Sources(FunctionSources):
     ) -> Namespace:
         """What the rows of something derived make known."""
         columns = tuple(
-            Visible(output.name, ColumnOf(output.type, source, place, output.typmod, output.not_null), output)
+            VisibleColumn(output.name, ColumnOf(output.type, source, place, output.typmod, output.not_null), output)
             for place, output in enumerate(outputs, 1)
         )
         return aliased(columns, alias, name, schema, at)
@@ -250,7 +250,7 @@ class Sources(FunctionSources):
             value = values[1] if is_right else values[0]
             if kind == "full":
                 value = FirstKnown(type_, tuple(values), width_of(type_, values))
-            merged.append(Visible(name, value, Output(name, type_, common_typmod(values))))
+            merged.append(VisibleColumn(name, value, Output(name, type_, common_typmod(values))))
         rest = tuple(column for column in (*before.columns, *behind.columns) if column.name not in names)
         condition = conditions[0] if len(conditions) == 1 else Logic("and", tuple(conditions))
         return condition, Namespace(before.relations + behind.relations, (*merged, *rest))
@@ -279,7 +279,7 @@ def replace_namespace(scope: Scope, namespace: Namespace) -> Scope:
     return Scope(namespace, scope.outer, scope.common, scope.clause, windows=scope.windows, lateral=scope.lateral)
 
 
-def _only(namespace: Namespace, name: str, side: str, at: int) -> Visible:
+def _only(namespace: Namespace, name: str, side: str, at: int) -> VisibleColumn:
     found = [column for column in namespace.columns if column.name == name]
     if len(found) > 1:
         what = f'common column name "{name}" appears more than once in {side} table'
@@ -291,7 +291,7 @@ def _only(namespace: Namespace, name: str, side: str, at: int) -> Visible:
     return found[0]
 
 
-def aliased(columns: tuple[Visible, ...], alias: tree.Alias | None, name: str, schema: str, at: int) -> Namespace:
+def aliased(columns: tuple[VisibleColumn, ...], alias: tree.Alias | None, name: str, schema: str, at: int) -> Namespace:
     """A relation of these columns, under its own name or that of its alias."""
     if alias is not None:
         with located(at):

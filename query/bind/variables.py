@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from query.bind.context import STORED_CLAUSES
-from query.bind.scope import Relation, Scope, Visible
+from query.bind.scope import Relation, Scope, VisibleColumn
 from query.bound.bound import Bound, Constant, Input, Output, RowOf
 from query.errors import SqlError
 from query.parse import tree
@@ -87,7 +87,7 @@ class VariableBinder:
             return None
         pairs = zip(row.names, row.items, strict=True)
         return Relation(
-            "", "", tuple(Visible(name, item, Output(name, item.type, item.typmod)) for name, item in pairs)
+            "", "", tuple(VisibleColumn(name, item, Output(name, item.type, item.typmod)) for name, item in pairs)
         )
 
     def _use(self, name: Name, at: int, value: Bound) -> Bound:

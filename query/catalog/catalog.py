@@ -67,7 +67,7 @@ def constraints_of(table: Table) -> tuple[Key | ForeignKey | Check, ...]:
     return (*table.keys, *table.foreign_keys, *table.checks)
 
 
-class Parts:
+class ConstraintLookup:
     """Lookup maps over the constraints of all tables."""
 
     def __init__(self) -> None:
@@ -76,8 +76,8 @@ class Parts:
         self.names: Counter[tuple[int, str]] = Counter()  # of all of them; two tables may have the same ones
         self.referring: Counter[int] = Counter()  # foreign keys, by the table that they go to
 
-    def copy(self) -> Parts:
-        made = Parts()
+    def copy(self) -> ConstraintLookup:
+        made = ConstraintLookup()
         made.owners, made.keys = dict(self.owners), dict(self.keys)
         made.names, made.referring = self.names.copy(), self.referring.copy()
         return made
@@ -130,7 +130,7 @@ class Catalog:
         self._relations: dict[int, Named] = {}  # by schema
         self._indexes: dict[int, tuple[int, ...]] = {}  # by table
         self._members: dict[Heading, tuple[int, ...]] = {}
-        self._parts: Parts | None = None
+        self._parts: ConstraintLookup | None = None
         for _, found in objects.values():
             self._note(found)
 
@@ -242,10 +242,10 @@ class Catalog:
         """Whether there is a foreign key to it."""
         return self._all_parts().referring[table] > 0
 
-    def _all_parts(self) -> Parts:
+    def _all_parts(self) -> ConstraintLookup:
         """Build the parts on first use. They are stored only when complete, because other threads read them."""
         if self._parts is None:
-            parts = Parts()
+            parts = ConstraintLookup()
             for _, found in self.objects.values():
                 if isinstance(found, Table):
                     parts.add(found)

@@ -21,8 +21,8 @@ from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, OutcomeUn
 from mesh.loop.clock import reader
 from mesh.loop.sleep import Sleep
 from query.attached.urls import InstanceUrls
+from query.channel.endpoint import NodeChannel
 from query.channel.lease import Lease
-from query.channel.line import Line
 from query.channel.messages import Age, Answer, Begin, Call, Failure, Propose, ReadBarrier
 from query.shards.open_transactions import OpenTransactions
 from query.spill.connections import Connections
@@ -91,7 +91,7 @@ class _Waiting:
             trio.lowlevel.reschedule(self.task)
 
 
-class _Called:
+class _PendingCallback:
     """A pending call whose reply goes to a callback instead of a waiting task."""
 
     __slots__ = ("_tell", "deadline", "entry", "is_blind")
@@ -114,7 +114,7 @@ class _Called:
             tell(sql_error(told.error()) if isinstance(told, Failure) else told.detail)
 
 
-_Asking = _Waiting | _Called
+_Asking = _Waiting | _PendingCallback
 
 
 class NodeAccess:
@@ -130,7 +130,7 @@ class NodeAccess:
     holders: Holders
     """Set by the process, because its holders need the access too."""
 
-    def __init__(self, line: Line, connect: Callable[[], apsw.Connection], lease: Lease, spill: Spill) -> None:
+    def __init__(self, line: NodeChannel, connect: Callable[[], apsw.Connection], lease: Lease, spill: Spill) -> None:
         self.spill = spill
         self.open_transactions = OpenTransactions()
         self.instance_urls = InstanceUrls()
@@ -219,7 +219,7 @@ class NodeAccess:
         """See `Access`."""
         if self._is_full():
             return False
-        self._gather(_Called(deadline, entry, tell, is_blind))
+        self._gather(_PendingCallback(deadline, entry, tell, is_blind))
         return True
 
     def _is_full(self) -> bool:
@@ -356,7 +356,7 @@ def _check(told: Answer | Failure) -> str:
     return told.detail
 
 
-def access_by(line: Line, begin: Begin, lease: Lease) -> NodeAccess:
+def access_by(line: NodeChannel, begin: Begin, lease: Lease) -> NodeAccess:
     """That of a process which was told to begin so."""
     sort_bytes = min(SORT_BYTES, begin.memory_bytes_max // SORTS)
     spill = Spill(Path(begin.path).parent, SpillLimits(sort_bytes, begin.spill_bytes_max, begin.free_bytes_min))

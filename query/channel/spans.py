@@ -15,7 +15,7 @@ from mesh.tracing.context import TraceContext
 from mesh.tracing.sampling import Sampler
 from mesh.tracing.spans import Span
 from mesh.versioned import Codec, Limits
-from query.channel.line import Line
+from query.channel.endpoint import NodeChannel
 from query.channel.messages import SpanBatch
 
 STATEMENTS_PER_SECOND_MAX = 500
@@ -53,7 +53,7 @@ class SpanQueue:
             self._spans.append(span)
             self._added.set()
 
-    async def send_batches(self, line: Line) -> None:
+    async def send_batches(self, line: NodeChannel) -> None:
         """Send the spans to the daemon until cancelled, and then those that are left."""
         try:
             while True:
@@ -65,7 +65,7 @@ class SpanQueue:
         finally:
             self._send(line)
 
-    def _send(self, line: Line) -> None:
+    def _send(self, line: NodeChannel) -> None:
         if self._spans and not line.has_backlog:
             batch, self._spans = self._spans[:QUEUED_MAX], self._spans[QUEUED_MAX:]
             line.say(SpanBatch(_SPANS.encode(_Spans(tuple(batch)))))

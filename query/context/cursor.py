@@ -13,7 +13,7 @@ import trio
 from query.errors import SqlError
 from query.prepared import CopyIn, CopyOut, Execution, ResultColumn, Row
 from query.spill.files import Spill
-from query.spill.rows import PORTION, KeptRows, Pace
+from query.spill.rows import PORTION, Pace, RowBuffer
 from query.types import Value
 
 KEPT_MAX = 10_000
@@ -60,7 +60,7 @@ class Cursor:
         self.binary = binary
         self._source = rows
         self._scroll = scroll
-        self._kept = KeptRows(spill)  # that were found, but for the first `_forgotten`
+        self._kept = RowBuffer(spill)  # that were found, but for the first `_forgotten`
         self._forgotten = 0
         self._place = 0  # 0: before the first row; behind the last one it is one more than there are
         self._is_over = False

@@ -1,4 +1,4 @@
-"""The interfaces through which SQL functions use their session, beyond `query.context.settings.Moment`."""
+"""The interfaces through which SQL functions use their session, beyond `query.context.settings.StatementContext`."""
 
 from __future__ import annotations
 
@@ -58,10 +58,10 @@ class LockRow(Protocol):
     def mode(self) -> str: ...
 
 
-class Surroundings(Protocol):
+class FunctionContext(Protocol):
     """The session operations available to SQL functions. Only `pause` and calls to the lock manager block.
 
-    A function that uses more than the catalog and the parameters must be listed in `query.worker.leaving`.
+    A function that uses more than the catalog and the parameters must be listed in `query.worker.eligibility`.
     """
 
     @property
@@ -105,10 +105,12 @@ class Surroundings(Protocol):
         """`setval`; the session has to wait for it, and begins the statement anew then."""
 
     def lock_row(self, table: int, row: int, stamp: int, strength: int, wait: str) -> bool:
-        """A row that FOR UPDATE, or its like, has found: see `execution.locked_rows.LockedRows.take`."""
+        """A row that FOR UPDATE, or its like, has found: see
+        `query.execution.concurrency.locked_rows.LockedRows.take`.
+        """
 
     def rows_of_step(self, number: int) -> Iterable[tuple[Value, ...]]:
-        """What a part of the statement under way has returned: see `bind.together`."""
+        """What a part of the statement under way has returned: see `query.bind.modifying_ctes`."""
 
     def last_value(self, sequence: int) -> int | None:
         """The last one that anybody may have been given; None: nobody has asked."""

@@ -40,7 +40,7 @@ TRIES = 2
 """Of a brief call. The first one may have imported a module or collected garbage."""
 
 
-class NotBrief(Exception):
+class CpuBudgetExceeded(Exception):
     """The call used up its CPU time before it had a result."""
 
 
@@ -205,4 +205,4 @@ def call_briefly(function: Callable[..., T], arguments: Sequence[object], second
     for _ in range(TRIES):
         with suppress(apsw.InterruptError):
             return run_until(CpuBudget(seconds), partial(function, *arguments))
-    raise NotBrief
+    raise CpuBudgetExceeded

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import field
 
 from mesh.dataclass import dataclass
-from query.context.function_context import ObjectNames, Surroundings
+from query.context.function_context import FunctionContext, ObjectNames
 from query.types import Value
 
 
@@ -35,7 +35,7 @@ DEFAULT_SETTINGS = Settings()
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class StatementContext:
     """The context that SQL functions get from the calling statement: settings, timestamps, user and database."""
 
     settings: Settings = DEFAULT_SETTINGS
@@ -45,6 +45,6 @@ class Moment:
     database: str = ""
     search_path: tuple[str, ...] = ("public",)
     random: object = None  # of random.Random; a test gives its own
-    session: Surroundings | None = None  # for functions that speak of the catalog, of parameters, of sequences
+    session: FunctionContext | None = None  # for functions that speak of the catalog, of parameters, of sequences
     clock: Callable[[], int] | None = None  # the time now, as a stored timestamptz, for those who ask several times
     aside: dict[int, Value] = field(default_factory=dict, compare=False)  # see `query.bound.volatile`

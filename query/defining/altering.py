@@ -13,10 +13,10 @@ from query.catalog.definitions import Key, MaterializedView, Object, Relation, T
 from query.defining.column_types import set_types
 from query.defining.columns import check_collation, column_named, default_of, find_column, type_named, with_column
 from query.defining.constraints import add_constraint, no_nulls, verify
-from query.defining.dependencies import Thing, drop
+from query.defining.dependencies import ObjectAddress, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.names import constraint_names
-from query.defining.planned import Fill
+from query.defining.plan_types import Fill
 from query.defining.renaming import check_new_name, rename, rename_column, rename_constraint, set_owner, set_schema
 from query.defining.roles import role_to_rename
 from query.defining.sequences import sequence_for, sequences_of, with_options
@@ -248,7 +248,7 @@ def _drop_column(draft: Draft, table: Table, action: DropColumn) -> None:
             raise SqlError("42703", text)
         draft.notice(f"{text}, skipping")
         return
-    drop(draft, [Thing(table.oid, column.number)], cascade=action.cascade)
+    drop(draft, [ObjectAddress(table.oid, column.number)], cascade=action.cascade)
     refuse_lost_key(draft, table)
 
 
@@ -329,7 +329,7 @@ def _act_on_constraint(draft: Draft, table: Table, action: Action) -> None:
     found = next(each for each in constraints_of(table) if each.name == action.name)
     match action:
         case DropConstraint():
-            drop(draft, [Thing(table.oid, constraint=found.oid)], cascade=action.cascade)
+            drop(draft, [ObjectAddress(table.oid, constraint=found.oid)], cascade=action.cascade)
         case AlterConstraint():
             if all(each.oid != found.oid for each in table.foreign_keys):
                 what = f'constraint "{found.name}" of relation "{table.name}" is not a foreign key constraint'

@@ -10,7 +10,7 @@ from query.catalog.catalog import Catalog, Member
 from query.catalog.definitions import Function, Index, MaterializedView, Relation, Table, Trigger, View
 from query.defining.draft import Draft
 from query.defining.expressions import binder, bound_by
-from query.defining.uses import Thing, callees, texts_of, tree_of
+from query.defining.uses import ObjectAddress, callees, texts_of, tree_of
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.rewriting import rewritten
@@ -22,7 +22,7 @@ def everything(draft: Draft) -> list[Relation | Member]:
     return [*draft.catalog.everything(draft.context.database), *draft.catalog.members(draft.context.database)]
 
 
-def calls_overload(draft: Draft, part: Thing, function: Function) -> bool:
+def calls_overload(draft: Draft, part: ObjectAddress, function: Function) -> bool:
     """Tell whether a part that may call an overloaded function does. It is bound with and without that function."""
     found = draft.catalog.find(part.oid)
     if len(draft.catalog.functions(function.schema, function.name)) == 1 or not isinstance(found, Table | Index | View):

@@ -17,11 +17,11 @@ from query.defining.draft import Draft
 from query.defining.expressions import bind, uses
 from query.defining.indexes import is_unique, written_for
 from query.defining.pinned_types import pinned
-from query.defining.planned import Convert
+from query.defining.plan_types import Convert
 from query.defining.queries import speaks_of_column
 from query.defining.sequences import sequences_of, with_options
 from query.defining.sharding import refuse_retyping
-from query.defining.uses import Thing
+from query.defining.uses import ObjectAddress
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.action_tree import SetType
@@ -89,11 +89,11 @@ def _check_unused(draft: Draft, table: Table, column: Column) -> None:
             detail = f'Column "{column.name}" is used by generated column "{other.name}".'
             raise SqlError("0A000", what, detail=detail)
     for trigger in triggers_on(draft, table, column.number):
-        detail = f'{describe(draft, Thing(trigger.oid))} depends on column "{column.name}"'
+        detail = f'{describe(draft, ObjectAddress(trigger.oid))} depends on column "{column.name}"'
         raise SqlError("0A000", "cannot alter type of a column used in a trigger definition", detail=detail)
     for view in views_on(draft, table.oid):
         if speaks_of_column(draft, view, table, column.number):
-            detail = f'rule _RETURN on {describe(draft, Thing(view.oid))} depends on column "{column.name}"'
+            detail = f'rule _RETURN on {describe(draft, ObjectAddress(view.oid))} depends on column "{column.name}"'
             raise SqlError("0A000", "cannot alter type of a column used by a view or rule", detail=detail)
 
 

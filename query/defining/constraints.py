@@ -29,7 +29,7 @@ from query.defining.draft import Draft
 from query.defining.expressions import bind, columns_in, stored, uses
 from query.defining.index_keys import take_over_index
 from query.defining.names import Constraint, constraint_names, first_free, is_constraint, is_relation, joined
-from query.defining.planned import Verify
+from query.defining.plan_types import Verify
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.statement import parse

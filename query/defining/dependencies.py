@@ -28,7 +28,7 @@ from query.defining.callers import calls_overload, everything
 from query.defining.draft import Draft, kind_of
 from query.defining.expressions import relations_in, uses
 from query.defining.queries import groups_by_key, speaks_of_column, with_columns_renamed
-from query.defining.uses import Thing, used_by
+from query.defining.uses import ObjectAddress, used_by
 from query.errors import SqlError
 from query.types import ARRAY_OF, ENUMS, is_enum
 
@@ -36,22 +36,22 @@ SHOWN_MAX = 100
 """Of the details' lines, as in PostgreSQL."""
 
 
-__all__ = ["Thing", "describe", "drop", "tables", "triggers_on", "views_on"]
+__all__ = ["ObjectAddress", "describe", "drop", "tables", "triggers_on", "views_on"]
 
-Dependent = tuple[Thing, bool]
+Dependent = tuple[ObjectAddress, bool]
 """What depends on something, and whether it goes with it without a word."""
 
 
-def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
+def drop(draft: Draft, wanted: list[ObjectAddress], *, cascade: bool) -> None:
     """Drop these, and all that can't be without them.
 
     Raises:
         SqlError: 2BP01, something depends on them, and `cascade` was not said.
     """
-    found: dict[Thing, Thing | None] = dict.fromkeys(wanted)
+    found: dict[ObjectAddress, ObjectAddress | None] = dict.fromkeys(wanted)
     automatic = set(wanted)
     waiting = list(reversed(wanted))
-    order: list[Thing] = []
+    order: list[ObjectAddress] = []
     on_relations = _on_relations(draft) if wanted else {}
     while waiting:
         thing = waiting.pop()
@@ -62,7 +62,10 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
         ):
             if is_automatic:
                 automatic.add(dependent)
-            if not {dependent, Thing(dependent.oid), Thing(dependent.oid, dependent.column)} & found.keys():
+            if (
+                not {dependent, ObjectAddress(dependent.oid), ObjectAddress(dependent.oid, dependent.column)}
+                & found.keys()
+            ):
                 found[dependent] = thing
                 new.append(dependent)
         waiting += reversed(new)
@@ -72,19 +75,21 @@ def drop(draft: Draft, wanted: list[Thing], *, cascade: bool) -> None:
     _remove(draft, list(found))
 
 
-def _age(draft: Draft, needed: Thing, thing: Thing) -> tuple[bool, int]:
+def _age(draft: Draft, needed: ObjectAddress, thing: ObjectAddress) -> tuple[bool, int]:
     """Order dependents as PostgreSQL reports them: the users of an enum's array type, then the older ones first."""
     return not _is_array_of(draft, thing, needed), thing.constraint or thing.oid % ENUMS
 
 
-def _is_array_of(draft: Draft, column: Thing, enum: Thing) -> bool:
+def _is_array_of(draft: Draft, column: ObjectAddress, enum: ObjectAddress) -> bool:
     table = draft.catalog.find(column.oid)
     if not is_enum(enum.oid) or not isinstance(table, Table) or not column.column or column.default:
         return False
     return table.columns[column.column - 1].type == ARRAY_OF[enum.oid]
 
 
-def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], *, cascade: bool) -> None:
+def _tell(
+    draft: Draft, wanted: list[ObjectAddress], others: list[tuple[ObjectAddress, ObjectAddress]], *, cascade: bool
+) -> None:
     names = [describe(draft, thing) for thing, _ in others]
     if cascade:
         lines = [f"drop cascades to {name}" for name in names]
@@ -100,7 +105,7 @@ def _tell(draft: Draft, wanted: list[Thing], others: list[tuple[Thing, Thing]], 
     )
 
 
-def _as_needed(draft: Draft, by: Thing, thing: Thing) -> str:
+def _as_needed(draft: Draft, by: ObjectAddress, thing: ObjectAddress) -> str:
     """A foreign key depends on the index of a key."""
     found = draft.catalog.find(thing.oid)
     if isinstance(found, Table | View) and isinstance(draft.catalog.find(by.oid), Function):
@@ -118,13 +123,13 @@ def _limited(lines: list[str]) -> str:
     return "\n".join(lines[:SHOWN_MAX] + rest)
 
 
-def describe(draft: Draft, thing: Thing) -> str:
+def describe(draft: Draft, thing: ObjectAddress) -> str:
     """As errors call it: `view v`, `column a of table t`."""
     found = draft.catalog.find(thing.oid)
     assert found is not None, f"{thing} is in the catalog"
     whole = f"{kind_of(found)} {draft.shown(found)}"
     if isinstance(found, Trigger):
-        return f"{whole} on {describe(draft, Thing(found.table))}"
+        return f"{whole} on {describe(draft, ObjectAddress(found.table))}"
     if isinstance(found, Table) and thing.constraint:
         name = next(each.name for each in constraints_of(found) if each.oid == thing.constraint)
         return f"constraint {name} on {whole}"
@@ -137,14 +142,18 @@ def describe(draft: Draft, thing: Thing) -> str:
 # --- who depends on it ----------------------------------------------------------------------------------------
 
 
-def _dependents(draft: Draft, thing: Thing, on_relations: Mapping[int, list[Dependent]]) -> Iterator[Dependent]:
+def _dependents(draft: Draft, thing: ObjectAddress, on_relations: Mapping[int, list[Dependent]]) -> Iterator[Dependent]:
     """What depends on a thing, without what depends on that."""
     found = draft.catalog.find(thing.oid)
     match found:
         case Schema():
-            yield from ((Thing(each.oid), False) for each in draft.catalog.relations(found.oid) if not _is_part(each))
+            yield from (
+                (ObjectAddress(each.oid), False) for each in draft.catalog.relations(found.oid) if not _is_part(each)
+            )
             members = draft.catalog.members(found.database)
-            yield from ((Thing(m.oid), False) for m in members if not isinstance(m, Trigger) and m.schema == found.oid)
+            yield from (
+                (ObjectAddress(m.oid), False) for m in members if not isinstance(m, Trigger) and m.schema == found.oid
+            )
         case Function():
             users = on_relations.get(thing.oid, ())
             yield from (user for user in users if calls_overload(draft, user[0], found))
@@ -182,20 +191,20 @@ def _on_relations(draft: Draft) -> Mapping[int, list[Dependent]]:
             found[oid].append((part, False))
         match each:
             case Trigger():
-                found[each.table].append((Thing(each.oid), True))
+                found[each.table].append((ObjectAddress(each.oid), True))
             case Index() | Sequence():
-                found[each.table].append((Thing(each.oid), True))
+                found[each.table].append((ObjectAddress(each.oid), True))
             case View() | MaterializedView():
                 for oid in {*each.needs, *relations_in(each.query)}:
-                    found[oid].append((Thing(each.oid), False))
+                    found[oid].append((ObjectAddress(each.oid), False))
             case Table():
                 for foreign in each.foreign_keys:
                     if foreign.target != each.oid:
-                        found[foreign.target].append((Thing(each.oid, constraint=foreign.oid), False))
+                        found[foreign.target].append((ObjectAddress(each.oid, constraint=foreign.oid), False))
                 for column in each.columns:
                     for oid in relations_in(column.default) if column.default else ():
                         if isinstance(draft.catalog.find(oid), Sequence):
-                            found[oid].append((Thing(each.oid, column.number, default=True), False))
+                            found[oid].append((ObjectAddress(each.oid, column.number, default=True), False))
     return found
 
 
@@ -208,7 +217,7 @@ def _on_constraint(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
     key = next((key for key in table.keys if key.oid == oid), None)
     if key is not None and key.primary:
         yield from (
-            (Thing(view.oid), False) for view in views_on(draft, table.oid) if groups_by_key(draft, view, table)
+            (ObjectAddress(view.oid), False) for view in views_on(draft, table.oid) if groups_by_key(draft, view, table)
         )
     alike = (other for other in table.keys if key and set(other.columns) == set(key.columns) and not other.deferrable)
     if key is None or next(alike, None) is not key:  # references go to the oldest
@@ -224,7 +233,7 @@ def _references_to(draft: Draft, table: Table, oid: int) -> Iterator[Dependent]:
         for foreign in other.foreign_keys:
             found = referenced_key(table, indexes, foreign.target_columns) if foreign.target == table.oid else None
             if found is not None and found.oid == oid:
-                yield Thing(other.oid, constraint=foreign.oid), False
+                yield ObjectAddress(other.oid, constraint=foreign.oid), False
 
 
 def triggers_on(draft: Draft, table: Table, number: int) -> list[Trigger]:
@@ -238,40 +247,40 @@ def _on_column(draft: Draft, table: Table, number: int) -> Iterator[Dependent]:
     for other in tables(draft):
         for foreign in other.foreign_keys:
             if foreign.target == table.oid and number in foreign.target_columns:
-                yield Thing(other.oid, constraint=foreign.oid), False
+                yield ObjectAddress(other.oid, constraint=foreign.oid), False
     for constraint in constraints_of(table):
         if number in constraint.columns:
-            yield Thing(table.oid, constraint=constraint.oid), True
+            yield ObjectAddress(table.oid, constraint=constraint.oid), True
     for index in draft.catalog.indexes(table.oid):
         texts = [index.where, *(part.expression for part in index.parts)]
         if any(part.column == number for part in index.parts) or any(text and uses(text, name) for text in texts):
-            yield Thing(index.oid), True
+            yield ObjectAddress(index.oid), True
     for column in table.columns:
         if column.generated and not column.hidden and uses(column.generated, name):
-            yield Thing(table.oid, column.number), False
-    yield from ((Thing(trigger.oid), False) for trigger in triggers_on(draft, table, number))
+            yield ObjectAddress(table.oid, column.number), False
+    yield from ((ObjectAddress(trigger.oid), False) for trigger in triggers_on(draft, table, number))
     for sequence in _owned_by(draft, table, number):
-        yield Thing(sequence.oid), True
+        yield ObjectAddress(sequence.oid), True
     for view in views_on(draft, table.oid):
         if speaks_of_column(draft, view, table, number):
-            yield Thing(view.oid), False
+            yield ObjectAddress(view.oid), False
 
 
 # --- without them ---------------------------------------------------------------------------------------------
 
 
-def _remove(draft: Draft, things: list[Thing]) -> None:
-    whole = {thing.oid for thing in things if thing == Thing(thing.oid)}
+def _remove(draft: Draft, things: list[ObjectAddress]) -> None:
+    whole = {thing.oid for thing in things if thing == ObjectAddress(thing.oid)}
     for oid in whole:
         index = draft.catalog.find(oid)
         if isinstance(index, Index) and index.table not in whole:
             table = draft.catalog.table(index.table)
             hidden = (part.column for part in index.parts if part.column and table.columns[part.column - 1].hidden)
-            if gone := [Thing(table.oid, number) for number in hidden]:
+            if gone := [ObjectAddress(table.oid, number) for number in hidden]:
                 draft.put(_without(table, gone))
     for oid in whole:  # apart, for to look at the catalog behind a change copies it
         draft.remove(oid)
-    parts: dict[int, list[Thing]] = {}
+    parts: dict[int, list[ObjectAddress]] = {}
     for thing in things:
         if thing.oid not in whole:
             parts.setdefault(thing.oid, []).append(thing)
@@ -284,7 +293,7 @@ def _remove(draft: Draft, things: list[Thing]) -> None:
             _adapt_views(draft, table, columns)
 
 
-def _without(table: Table, gone: list[Thing]) -> Table:
+def _without(table: Table, gone: list[ObjectAddress]) -> Table:
     constraints = {thing.constraint for thing in gone if thing.constraint}
     columns = list(table.columns)
     for thing in gone:

@@ -28,7 +28,7 @@ from query.catalog.definitions import (
 )
 from query.catalog.definitions import Sequence as SequenceOf
 from query.catalog.privileges import is_owner, kind_of, may, may_look_into, refuse_predefined, require, usable_path
-from query.defining.planned import Change, Context, Planned, Step
+from query.defining.plan_types import Change, Context, DdlPlan, Step
 from query.errors import SqlError, unsupported
 from query.parse.table_tree import RoleName
 from query.parse.written import qualified, quoted
@@ -87,12 +87,12 @@ class Draft:
     def notice(self, text: str, sqlstate: str = "00000", *, detail: str = "", severity: str = "NOTICE") -> None:
         self._notices.append(Notice(severity, sqlstate, text, detail))
 
-    def planned(self, tag: str) -> Planned:
+    def planned(self, tag: str) -> DdlPlan:
         """All of it; what was made and dropped again is left out."""
         changes = (
             (oid, now) for oid, now in self._changes.items() if now is not None or self.before.find(oid) is not None
         )
-        return Planned(
+        return DdlPlan(
             tuple(changes),
             tag,
             tuple(self.steps),

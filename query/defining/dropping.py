@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Instance, Relation, Sequence
-from query.defining.dependencies import Thing, drop
+from query.defining.dependencies import ObjectAddress, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import drop_roles
 from query.errors import SqlError
@@ -34,7 +34,7 @@ def drop_objects(draft: Draft, statement: Drop) -> str:
     return tag
 
 
-def _schema(draft: Draft, name: str, statement: Drop) -> Thing | None:
+def _schema(draft: Draft, name: str, statement: Drop) -> ObjectAddress | None:
     found = draft.catalog.schema(draft.context.database, name)
     if found is None:
         if not statement.if_exists:
@@ -44,10 +44,10 @@ def _schema(draft: Draft, name: str, statement: Drop) -> Thing | None:
     draft.require_owner(found)
     if name == "pg_catalog":
         raise SqlError("2BP01", f"cannot drop schema {name} because it is required by the database system")
-    return Thing(found.oid)
+    return ObjectAddress(found.oid)
 
 
-def _relation(draft: Draft, name: Names, statement: Drop) -> Thing | None:
+def _relation(draft: Draft, name: Names, statement: Drop) -> ObjectAddress | None:
     kind = statement.kind
     found = draft.find(name)
     if found is None:
@@ -68,7 +68,7 @@ def _relation(draft: Draft, name: Names, statement: Drop) -> Thing | None:
         raise SqlError("42809", f'"{found.name}" is not {_with_article(kind)}', hint=hint)
     draft.owned(found)
     _refuse_identity(draft, found)
-    return Thing(found.oid)
+    return ObjectAddress(found.oid)
 
 
 def _with_article(kind: str) -> str:

@@ -5,19 +5,19 @@ from __future__ import annotations
 from query.bound.bound import Bound, Constant
 from query.defining.draft import Draft
 from query.defining.expressions import binder, may_call_routines
-from query.defining.moments import Moments
+from query.defining.stored_literals import LiteralNormalizer
 from query.parse import tree
 from query.parse.rewriting import rewritten
 from query.types import enum_of
 
 
-class _Labels(Moments):
+class _Labels(LiteralNormalizer):
     """A binder that records only the string literals that are coerced to enums."""
 
     def _read(self, value: Constant, target: int, typmod: int) -> Bound:
         if enum_of(target):
             return super()._read(value, target, typmod)
-        return super(Moments, self)._read(value, target, typmod)
+        return super(LiteralNormalizer, self)._read(value, target, typmod)
 
 
 def with_label_oids(draft: Draft, query: tree.Query, *, lenient: bool) -> tree.Query:

@@ -21,7 +21,7 @@ from query.bound.routine_calls import shape_of
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Table
 from query.defining.draft import Draft
-from query.defining.moments import Moments
+from query.defining.stored_literals import LiteralNormalizer
 from query.defining.uses import accepts
 from query.errors import SqlError
 from query.extensions.installed import STORED_SCHEMA
@@ -109,7 +109,7 @@ def stored(draft: Draft, expression: tree.Expression, table: Table | None = None
     """The expression as the catalog keeps it."""
     has_strings = any(isinstance(node, tree.Literal) and node.kind == "string" for node in nodes(expression))
     if has_strings or may_call_routines(draft, expression):
-        moments = Moments(binder(draft).context)
+        moments = LiteralNormalizer(binder(draft).context)
         bound_by(moments, draft, expression, table, "check constraints")  # overloads resolve as in any stored clause
         expression = rewritten(expression, moments.fixed)
     return written(rewritten(expression, resolver(draft, table)))

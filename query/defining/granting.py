@@ -39,7 +39,7 @@ from query.catalog.privileges import (
     settled,
     upheld,
 )
-from query.defining.dependencies import Thing, drop
+from query.defining.dependencies import ObjectAddress, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.roles import objects
 from query.defining.signatures import find_function, require_type
@@ -255,7 +255,7 @@ def reassign_owned(draft: Draft, statement: ReassignOwned) -> str:
             left: tuple[GrantOf, ...] = tuple(each for each in settled(found) if each.role not in owners)
             draft.put(replace(found, grants=upheld(left, found.owner)))
     mine = [
-        Thing(found.oid)
+        ObjectAddress(found.oid)
         for found in objects(draft)
         if isinstance(found, Schema | Table | View | Sequence | EnumType | Function | Extension)
         and found.owner in owners

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Index, ShardedTable, Table
-from query.defining.planned import Planned
+from query.defining.plan_types import DdlPlan
 from query.errors import SqlError
 from query.parse.action_tree import Rename, RenameColumn, RenameConstraint, SetSchema
 from query.parse.definition_tree import Alter, Definition, Refresh
@@ -18,7 +18,7 @@ NAMES_ALONE = (Rename, RenameColumn, RenameConstraint, SetSchema)
 """Rows are read in the same way behind these."""
 
 
-def refuse_in_use(statement: Definition, planned: Planned, before: Catalog, read: Collection[int]) -> None:
+def refuse_in_use(statement: Definition, planned: DdlPlan, before: Catalog, read: Collection[int]) -> None:
     """Raise 55006 if one of the tables that are read is to become another one, or to go.
 
     Args:
@@ -31,7 +31,7 @@ def refuse_in_use(statement: Definition, planned: Planned, before: Catalog, read
             raise SqlError("55006", f'cannot {verb} "{before.table(oid).name}" {why}')
 
 
-def _wanted(statement: Definition, planned: Planned, before: Catalog) -> Iterator[tuple[int, str]]:
+def _wanted(statement: Definition, planned: DdlPlan, before: Catalog) -> Iterator[tuple[int, str]]:
     """Tables, and what is done with each."""
     alters = isinstance(statement, Alter) and not all(isinstance(each, NAMES_ALONE) for each in statement.actions)
     for oid in planned.emptied:

@@ -14,7 +14,7 @@ from query.defining.constraints import check_ordered, no_duplicates
 from query.defining.draft import Draft
 from query.defining.expressions import bind, is_immutable, stored
 from query.defining.names import first_free, index_columns, is_relation, joined
-from query.defining.planned import Fill, Verify
+from query.defining.plan_types import Fill, Verify
 from query.defining.stored_expressions import bounded, stored_key, stored_where
 from query.defining.unbuilt_indexes import check_form, unbuilt, with_current_types
 from query.errors import SqlError, unsupported

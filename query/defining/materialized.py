@@ -11,7 +11,7 @@ from query.catalog.definitions import Column, MaterializedView
 from query.defining.columns import check_storable
 from query.defining.draft import Draft
 from query.defining.expressions import describe, relations_in
-from query.defining.planned import Populate
+from query.defining.plan_types import Populate
 from query.defining.tables import new_table
 from query.defining.views import is_temporary, kept_view
 from query.errors import SqlError

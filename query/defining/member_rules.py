@@ -8,7 +8,7 @@ from query.catalog.catalog import PG_TEMP, Member
 from query.catalog.definitions import EnumType, Relation, Table, View
 from query.catalog.privileges import require
 from query.defining.draft import Draft, kind_of
-from query.defining.planned import Change
+from query.defining.plan_types import Change
 from query.defining.uses import used_by
 from query.defining.views import is_temporary
 from query.errors import SqlError, unsupported

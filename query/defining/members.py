@@ -10,9 +10,8 @@ from dataclasses import replace
 from query.catalog.catalog import PG_CATALOG, PG_TEMP, Member
 from query.catalog.definitions import EnumType, Extension, Function, Schema, Table, Trigger
 from query.catalog.privileges import require
-from query.defining.absent import missing_object, skipped_function
 from query.defining.callers import rename_in_callers
-from query.defining.dependencies import Thing, describe, drop
+from query.defining.dependencies import ObjectAddress, describe, drop
 from query.defining.draft import Draft, kind_of
 from query.defining.enums import add_value, create_enum, rename_value
 from query.defining.extensions import create_extension
@@ -21,6 +20,7 @@ from query.defining.names import has_type
 from query.defining.renaming import set_owner
 from query.defining.signatures import find_function, require_type, type_list
 from query.defining.triggers import create_trigger, find_trigger
+from query.defining.unsupported_objects import missing_object, skipped_function
 from query.defining.uses import definer_of
 from query.errors import SqlError, unsupported
 from query.extensions import known
@@ -88,16 +88,16 @@ def _enum(draft: Draft, target: MemberName) -> EnumType | None:
         return found
     if found is None:
         return None
-    whose = describe(draft, Thing(found.oid))
+    whose = describe(draft, ObjectAddress(found.oid))
     what = f"cannot change or drop type {draft.shown_type(type_)} because {whose} requires it"
     raise SqlError("2BP01", what, hint=f"You can change or drop {whose} instead.")
 
 
-def _to_drop(draft: Draft, statement: tree.DropMembers, target: MemberName) -> Thing | None:
+def _to_drop(draft: Draft, statement: tree.DropMembers, target: MemberName) -> ObjectAddress | None:
     try:
         if statement.kind not in tree.MEMBER_KINDS:
             raise missing_object(draft, statement, target)
-        return Thing(_owned(draft, statement.kind, target).oid)
+        return ObjectAddress(_owned(draft, statement.kind, target).oid)
     except SqlError as error:
         if error.sqlstate not in MISSING or not statement.if_exists:
             raise

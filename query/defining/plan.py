@@ -15,7 +15,7 @@ from query.defining.indexes import create_index
 from query.defining.materialized import create_materialized_view, refresh
 from query.defining.member_rules import check_changes
 from query.defining.members import define_member
-from query.defining.planned import Context, Planned
+from query.defining.plan_types import Context, DdlPlan
 from query.defining.renaming import referring
 from query.defining.roles import alter_role, alter_role_setting, create_role, grant_role
 from query.defining.schemas import DraftedNames, create_database, create_schema
@@ -55,7 +55,7 @@ ELEMENT_ORDER = (CreateSequence, CreateTable, CreateView, CreateIndex, Grant)
 """Of CREATE SCHEMA, however they are written: `parse_utilcmd.c` (transformCreateSchemaStmtElements)."""
 
 
-def plan_definition(catalog: Catalog, statement: Definition, context: Context) -> Planned:
+def plan_definition(catalog: Catalog, statement: Definition, context: Context) -> DdlPlan:
     """What a definition changes, and what is to be done with rows then.
 
     Raises:

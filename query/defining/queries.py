@@ -28,7 +28,7 @@ V = TypeVar("V", bound=View | MaterializedView)
 Common = tuple[tree.CommonTable, ...]
 
 
-class Keeper:
+class ViewNormalizer:
     """Normalizes one view query for storage, and collects the tables and views that it references in `needs`."""
 
     def __init__(self, draft: Draft, *, lenient: bool = False) -> None:

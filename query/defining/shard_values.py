@@ -7,7 +7,7 @@ import re
 
 from query.catalog.definitions import RANGE, Column, DirectoryEntry, ShardedTable
 from query.context.settings import DEFAULT_SETTINGS, Settings
-from query.defining.planned import DEFAULT_STEP
+from query.defining.plan_types import DEFAULT_STEP
 from query.errors import SqlError
 from query.shards.keys import key_bytes
 from query.types import DATE, INT2, INT4, INT8, INTERVAL, TEXT, TIMESTAMP, TIMESTAMPTZ, UUID, VARCHAR

@@ -8,7 +8,7 @@ from query.catalog.definitions import DIRECTORY, HASH, HOME_GROUP, RANGE, Column
 from query.defining.columns import find_column, with_column
 from query.defining.constraints import query_of, table_text
 from query.defining.draft import Draft
-from query.defining.planned import Verify
+from query.defining.plan_types import Verify
 from query.defining.shard_values import KEY_TYPES, RANGE_TYPES, default_directory, read_directory, read_step
 from query.errors import SqlError
 from query.parse.table_tree import ShardOptions

@@ -25,7 +25,7 @@ from query.defining.draft import Draft
 from query.defining.expressions import describe
 from query.defining.indexes import copy_index
 from query.defining.names import is_relation
-from query.defining.planned import Fill
+from query.defining.plan_types import Fill
 from query.defining.sequences import BOUNDS, sequence_for, sequences_of
 from query.defining.sharding import shard_new_table, with_required_key
 from query.errors import SqlError

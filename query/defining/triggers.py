@@ -16,9 +16,9 @@ from query.defining.columns import column_named
 from query.defining.draft import Draft
 from query.defining.expressions import binder, resolver
 from query.defining.functions import TRIGGER
-from query.defining.moments import Moments
-from query.defining.planned import Change, Planned
+from query.defining.plan_types import Change, DdlPlan
 from query.defining.signatures import find_function, overloads
+from query.defining.stored_literals import LiteralNormalizer
 from query.errors import SqlError
 from query.parse import tree
 from query.parse.action_tree import EnableTrigger
@@ -63,7 +63,7 @@ def renew_tables(draft: Draft) -> None:
             draft.renew(table)
 
 
-def triggered(planned: Planned, stored: Catalog) -> tuple[int, ...]:
+def triggered(planned: DdlPlan, stored: Catalog) -> tuple[int, ...]:
     """List the stored tables whose triggers a plan changes. Their writers have to wait."""
     return tuple(table for table in _triggered(planned.changes, stored) if stored.find(table) is not None)
 
@@ -96,7 +96,7 @@ def _condition(draft: Draft, table: Table, statement: CreateTrigger, when: tree.
             raise SqlError("0A000", "cannot use subquery in trigger WHEN condition")
         if isinstance(node, tree.Parameter):
             raise SqlError("42P02", f"there is no parameter ${node.number}")
-    moments = Moments(binder(draft).context)
+    moments = LiteralNormalizer(binder(draft).context)
     old, new = (moments.table_scan(table, tree.Alias(row), "", 0)[1] for row in ("old", "new"))
     scope = Scope(clause=Clause(PLACE))
     scope.namespace = Namespace(old.relations + new.relations, old.columns + new.columns)

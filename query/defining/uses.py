@@ -34,7 +34,7 @@ _QUALIFIED_CALL = re.compile(r'\.[^\s.("]++\s*\(|"\s*\(')
 
 
 @dataclass(frozen=True, slots=True)
-class Thing:
+class ObjectAddress:
     """The address of a catalog object, or of a table's column, constraint or default, for dependency tracking."""
 
     oid: int
@@ -53,17 +53,17 @@ def definer_of(catalog: Catalog, database: int, type_: int) -> int:
     return enum_of(type_)
 
 
-def texts_of(found: Relation | Member) -> Iterator[tuple[Thing, str]]:
+def texts_of(found: Relation | Member) -> Iterator[tuple[ObjectAddress, str]]:
     """Yield the stored expressions and queries of an object, each with the part that it belongs to."""
-    whole = Thing(found.oid)
+    whole = ObjectAddress(found.oid)
     match found:
         case View() | MaterializedView():
             yield whole, found.query
         case Table():
             for column in found.columns:
                 if column.is_visible and (text := column.default or column.generated):
-                    yield Thing(found.oid, column.number, default=bool(column.default)), text
-            yield from ((Thing(found.oid, constraint=check.oid), check.expression) for check in found.checks)
+                    yield ObjectAddress(found.oid, column.number, default=bool(column.default)), text
+            yield from ((ObjectAddress(found.oid, constraint=check.oid), check.expression) for check in found.checks)
         case Index():
             yield from ((whole, text) for text in (found.where, *(part.expression for part in found.parts)) if text)
         case Function():
@@ -90,14 +90,16 @@ def callees(catalog: Catalog, database: int, call: tree.Call) -> list[Function]:
     return [each for each in catalog.functions(schema.oid, call.name[-1]) if accepts(each, call)] if schema else []
 
 
-def used_by(catalog: Catalog, found: Relation | Member) -> Iterator[tuple[Thing, int]]:
+def used_by(catalog: Catalog, found: Relation | Member) -> Iterator[tuple[ObjectAddress, int]]:
     """Yield the parts of an object, each with the oid of an object whose type or function it uses."""
-    database, whole = catalog.database_of(found), Thing(found.oid)
+    database, whole = catalog.database_of(found), ObjectAddress(found.oid)
     match found:
         case View() | MaterializedView():
             types = [(whole, column.type) for column in found.columns]
         case Table():
-            types = [(Thing(found.oid, column.number), column.type) for column in found.columns if column.is_visible]
+            types = [
+                (ObjectAddress(found.oid, column.number), column.type) for column in found.columns if column.is_visible
+            ]
         case _:
             types = []
     yield from ((part, oid) for part, type_ in types if (oid := definer_of(catalog, database, type_)))

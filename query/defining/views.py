@@ -15,7 +15,7 @@ from query.defining.draft import Draft
 from query.defining.enum_labels import with_label_oids
 from query.defining.expressions import describe_with_rules, relations_in
 from query.defining.names import is_relation
-from query.defining.queries import Keeper
+from query.defining.queries import ViewNormalizer
 from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.definition_tree import CreateView
@@ -55,7 +55,7 @@ def kept_view(draft: Draft, statement: CreateView) -> View:
         raise SqlError("42601", "views must not contain SELECT INTO")
     outputs, lenient = describe_with_rules(draft, statement.query)
     columns = _columns(statement, outputs)
-    keeper = Keeper(draft, lenient=lenient)
+    keeper = ViewNormalizer(draft, lenient=lenient)
     text = written(keeper.query(with_label_oids(draft, statement.query, lenient=lenient)))
     needs = tuple(sorted(keeper.needs))
     seen = tuple(len(getattr(draft.catalog.find(oid), "columns", ())) for oid in needs)

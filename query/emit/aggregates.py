@@ -8,7 +8,7 @@ from dataclasses import replace
 import msgpack
 
 from query import types
-from query.bind.blanks import PADDED, is_whole
+from query.bind.char_padding import PADDED, is_whole
 from query.bound.bound import (
     Aggregated,
     Apply,
@@ -34,11 +34,11 @@ from query.context import interrupts
 from query.emit import columns
 from query.emit.elements import make_array
 from query.emit.expressions import NATIVE_EQUALITY, Expressions
-from query.emit.failing import may_fail
-from query.emit.functions import Needed, sql_name
+from query.emit.fallibility import may_fail
+from query.emit.functions import RequiredFunction, sql_name
 from query.emit.guards import fetched_first
 from query.emit.late_errors import within_frames
-from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, Whole, combined
+from query.emit.scaled import COMPUTED, POWER_MAX, SCALED, ScaledInteger, combined
 from query.errors import SqlError, unsupported
 from query.functions.aggregates import HIGH, LOW
 from query.functions.all import find
@@ -153,7 +153,7 @@ class Aggregates(Expressions):
             return _with(found.text, texts, "", order) + filtered + over
         types = tuple(argument.type for argument in value.arguments) if found.typed else ()
         called = sql_name(value.function + (" over" if over else ""), types)
-        self.functions.setdefault(called, Needed(called, found, types, framed=bool(over)))
+        self.functions.setdefault(called, RequiredFunction(called, found, types, framed=bool(over)))
         return f"{called}({', '.join(texts)}{order}){filtered}{over}"
 
     def _scaled_aggregate(self, value: Aggregated, clauses: str) -> str | None:
@@ -185,16 +185,16 @@ class Aggregates(Expressions):
             parts.append(f"count({whole.text})" + (f" FILTER (WHERE {wanted[:-5]})" if wanted else ""))
         return self.named(f"{value.function} computed", finish, *parts)
 
-    def _whole(self, value: Bound) -> Whole | None:
+    def _whole(self, value: Bound) -> ScaledInteger | None:
         """A numeric in whole numbers, if it is made of columns that have them."""
         match value:
             case Constant(types.NUMERIC, str(number)) if number[-1].isdigit() and len(number) < POWER_MAX:
                 fraction = number.partition(".")[2]
-                return Whole(str(scaled(number, len(fraction))), len(fraction))
+                return ScaledInteger(str(scaled(number, len(fraction))), len(fraction))
             case ColumnOf():
                 digits = columns.scale(self._definition(value))
                 text = self.raw(value)
-                return None if digits is None or digits < 0 else Whole(text, digits, frozenset([text]))
+                return None if digits is None or digits < 0 else ScaledInteger(text, digits, frozenset([text]))
             case Apply(arguments=(left, right)) if value.type == types.NUMERIC:
                 first, second = self._whole(left), self._whole(right)
                 return None if first is None or second is None else combined(value.function, first, second)
@@ -213,7 +213,7 @@ class Aggregates(Expressions):
         key = keys[0] if len(keys) == 1 else self.named("packed", PACKED, *keys)
         types = tuple(argument.type for argument in value.arguments) if found.typed else ()
         called = sql_name(f"{value.function} distinct", types)
-        self.functions.setdefault(called, Needed(called, found, types, distinct=True))
+        self.functions.setdefault(called, RequiredFunction(called, found, types, distinct=True))
         order = self.sorting(value.order) or ", ".join(f"{each} NULLS LAST" for each in keys)
         return f"{called}({', '.join(texts)}, {key} ORDER BY {order})"
 
@@ -310,13 +310,15 @@ class Aggregates(Expressions):
                 known = (self.bare(Constant(type_of(value.array.type).element, item)) for (item,) in items)
                 return f"({wanted} IN ({', '.join(map(self.text, known))}))"
             called = sql_name("items or null")  # SQLite finds these by an index
-            self.functions.setdefault(called, Needed(called, Rows(_items_or_null, ("c1",), strict=False), arity=1))
+            self.functions.setdefault(
+                called, RequiredFunction(called, Rows(_items_or_null, ("c1",), strict=False), arity=1)
+            )
             return f"({wanted} IN (SELECT {one} FROM {called}({self.text(value.array)})))"
         _refuse_volatile(value.condition)
         if (each := _one_by_one(value)) is not None:
             return f"(+{self.text(each)})"  # as one term: of `a = 1 AND a = 2` SQLite would compute no row
         called = sql_name("items of an array")
-        self.functions.setdefault(called, Needed(called, Rows(_items, ("c1",)), arity=1))
+        self.functions.setdefault(called, RequiredFunction(called, Rows(_items, ("c1",)), arity=1))
         rows = f"{called}({self.text(value.array)}) AS r{value.source}"
         condition = f"SELECT {self.text(value.condition)} AS v FROM {rows}"
         found = _summed(condition, value.all)

@@ -19,11 +19,11 @@ from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Table
 from query.emit.expressions import stored_name
-from query.emit.failing import may_fail
+from query.emit.fallibility import may_fail
 from query.emit.functions import Functions
 from query.emit.guards import guarded
 from query.emit.literals import literal
-from query.emit.queries import Emitter, Written
+from query.emit.queries import EmittedQuery, Emitter
 from query.functions.library import Scalar
 from query.store.columns import compared
 from query.store.numerics import key_of, scale_of, scaled
@@ -36,7 +36,7 @@ _COLUMN_OR_TEXT = re.compile(r"\bc(\d+)\b|'(?:[^']|'')*'")
 
 
 @dataclass(frozen=True, slots=True)
-class WrittenConflict:
+class EmittedConflict:
     """The SQLite queries that find the conflicting row for ON CONFLICT, one per arbiter key.
 
     The proposed row's columns are passed as parameters after the statement's own, by column number.
@@ -49,7 +49,7 @@ class WrittenConflict:
 
 
 @dataclass(frozen=True, slots=True)
-class WrittenChange:
+class EmittedChange:
     """The SQLite SELECT emitted for a DML statement, with the layout of its result rows."""
 
     kind: str
@@ -63,7 +63,7 @@ class WrittenChange:
     returning: int  # so many values are for RETURNING
     checks: tuple[str, ...]  # names of constraints, one value each
     is_joined: bool  # a row may be found several times
-    conflict: WrittenConflict | None = None
+    conflict: EmittedConflict | None = None
     concerns_others: bool = True  # a rule between rows may speak of it: a unique key, or a reference
     firing: Firing | None = None  # None: it fires no trigger, not even through a referential action
 
@@ -73,8 +73,8 @@ class Firing:
     """The part of a DML plan that `query.triggers` needs to fire row triggers."""
 
     given: frozenset[int]  # the columns that SET names
-    proposed: WrittenChange | None = None  # with BEFORE triggers: finds the rows to pass them
-    returning: Written | None = None  # and computes RETURNING of a row that they keep
+    proposed: EmittedChange | None = None  # with BEFORE triggers: finds the rows to pass them
+    returning: EmittedQuery | None = None  # and computes RETURNING of a row that they keep
     parameters: int = 0  # of the statement
 
 
@@ -94,7 +94,7 @@ class ChangeEmitter(Emitter):
         self._others: set[int] = set()  # relations beside it
         self._passing: dict[tuple[int, int], None] = {}  # columns of those that are wanted behind the new row
 
-    def change(self, change: BoundChange) -> WrittenChange:
+    def change(self, change: BoundChange) -> EmittedChange:
         """The whole statement."""
         table = self._catalog.table(change.table)
         live = [column for column in (change.into or table).columns if not column.dropped]
@@ -120,7 +120,7 @@ class ChangeEmitter(Emitter):
         conflict = None if change.conflict is None else self._conflict(change, change.conflict, table, live, common)
         if late and conflict is not None:
             conflict = replace(conflict, returning=self._returning(late, change.source, common, of_common))
-        return WrittenChange(
+        return EmittedChange(
             change.kind,
             change.table,
             _with(common, text),
@@ -221,7 +221,7 @@ class ChangeEmitter(Emitter):
 
     def _conflict(
         self, change: BoundChange, conflict: OnConflict, table: Table, live: Sequence[Column], common: str
-    ) -> WrittenConflict:
+    ) -> EmittedConflict:
         source = change.source
         self._stored[conflict.excluded] = table
         self._excluded = conflict.excluded
@@ -245,7 +245,7 @@ class ChangeEmitter(Emitter):
         asked = (conflict, change.returning)
         scans = within((asked, change.common) if change.common and within(asked, CommonScan) else asked, TableScan)
         updates = conflict.values is not None
-        return WrittenConflict(tuple(lookups), updates, updates and any(scan.table == table.oid for scan in scans))
+        return EmittedConflict(tuple(lookups), updates, updates and any(scan.table == table.oid for scan in scans))
 
     def _returning(self, values: Sequence[Bound], source: int, common: str, inputs: int) -> tuple[str, int]:
         """Of a row whose columns are parameters."""

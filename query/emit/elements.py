@@ -7,7 +7,7 @@ from collections.abc import Callable
 import msgpack
 
 from query.bound.bound import Apply, Bound, Constant, EachElement, Input, Relabel, Reread
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError, unsupported
 from query.functions.all import find
 from query.functions.library import Inline, Scalar
@@ -15,24 +15,24 @@ from query.resolution.refusals import RefusedFunction
 from query.types import Value
 from query.values.codecs import codec_of
 
-Cast = Callable[[Moment, Value], Value]
+Cast = Callable[[StatementContext, Value], Value]
 
 
-def reread(source: int, typmod: int, target: int) -> Callable[[Moment, Value], Value]:
+def reread(source: int, typmod: int, target: int) -> Callable[[StatementContext, Value], Value]:
     """What writes a value of the one type as text, and reads that as the other."""
     write, read = codec_of(source).write_text, codec_of(target).read_text
 
-    def cast(moment: Moment, value: Value) -> Value:
+    def cast(moment: StatementContext, value: Value) -> Value:
         return read(write(value, typmod, moment.settings), -1, moment.settings)
 
     return cast
 
 
-def each_element(value: EachElement) -> Callable[[Moment, Value], Value]:
+def each_element(value: EachElement) -> Callable[[StatementContext, Value], Value]:
     """What casts all elements of an array."""
     one = _cast_of(value.cast)
 
-    def cast(moment: Moment, array: Value) -> Value:
+    def cast(moment: StatementContext, array: Value) -> Value:
         assert isinstance(array, bytes), "the stored form of arrays"
         dimensions, elements = msgpack.unpackb(array)
         cast_ones = [None if element is None else one(moment, element) for element in elements]
@@ -66,7 +66,7 @@ def _applied(value: Apply) -> Cast:
         raise RefusedFunction(value.function, " on array elements")
     arguments = [_cast_of(argument) for argument in value.arguments]
 
-    def apply(moment: Moment, element: Value) -> Value:
+    def apply(moment: StatementContext, element: Value) -> Value:
         given: list[object] = [argument(moment, element) for argument in arguments]
         if scalar.typed:
             given.insert(0, tuple(argument.type for argument in value.arguments))

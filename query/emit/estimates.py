@@ -34,7 +34,7 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import parts_of, within
 from query.bound.volatile import is_volatile
-from query.emit.failing import has_query, is_harmless
+from query.emit.fallibility import has_query, is_harmless
 from query.emit.terms import comparison_of, has_column, terms_of
 from query.values.array_form import unpack
 
@@ -63,7 +63,7 @@ def cost(value: Bound) -> float:
             searching = operand + _search_cost(listed) if listed and has_column(value.operand) else 0
             return searching + len(apart) * (operand + 1) + sum(map(cost, apart))
         case Logic("or", (Apply() as decides, Logic("and", (Apply() as same, *_, rest)))):
-            if decides.arguments == same.arguments:  # `rows_compared`: one call for each pair
+            if decides.arguments == same.arguments:  # `row_comparisons`: one call for each pair
                 return cost(decides) + cost(rest)
     return _own_cost(value) + sum(map(cost, parts_of(value)))
 
@@ -95,7 +95,7 @@ def _search_cost(items: int) -> float:
 
 def found_rows(where: Bound) -> int:
     """For how many of a table it seems to hold."""
-    shares = Shares(lambda left, right: 1 - EQUAL if left == right else EQUAL)
+    shares = Selectivity(lambda left, right: 1 - EQUAL if left == right else EQUAL)
     return max(1, round(ROWS * shares.of_all(terms_of(where))))
 
 
@@ -123,7 +123,7 @@ def _is_stable(value: Bound) -> bool:
     )
 
 
-class Shares:
+class Selectivity:
     """Estimates the selectivity of conditions: the fraction of rows that pass.
 
     Args:

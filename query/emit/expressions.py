@@ -9,7 +9,7 @@ from functools import partial
 from hashlib import sha256
 
 from query import types
-from query.bind.blanks import CARELESS, is_whole, with_blanks, without_blanks
+from query.bind.char_padding import CARELESS, is_whole, with_blanks, without_blanks
 from query.bound.bound import (
     Aggregated,
     Among,
@@ -42,8 +42,8 @@ from query.catalog.definitions import Column, ShardedTable, Table
 from query.context import interrupts
 from query.emit import columns, late_errors
 from query.emit.elements import each_element, make_array, reread
-from query.emit.failing import is_harmless, may_be_repeated, may_fail
-from query.emit.functions import ROUTINE, Functions, Needed, sql_name
+from query.emit.fallibility import is_harmless, may_be_repeated, may_fail
+from query.emit.functions import ROUTINE, Functions, RequiredFunction, sql_name
 from query.emit.literals import literal
 from query.errors import SqlError, too_deep
 from query.functions.all import find
@@ -81,7 +81,7 @@ class Expressions:
         self._nullable: set[int] = set()
         """The relations whose rows an outer join may not have found."""
         self._whole_rows: dict[int, int] = {}  # by source: the width of those whose rows are wanted as one value
-        self._marked: set[int] = set()  # those of them that have one more column: `lifted.with_mark`
+        self._marked: set[int] = set()  # those of them that have one more column: `query_splitting.with_mark`
         self._stored: dict[int, Table] = {}  # by source: those whose columns lie in their own forms
         self._catching = ""
         self.has_key_columns = False
@@ -281,7 +281,7 @@ class Expressions:
     def named(self, name: str, does: Scalar | Aggregate, *arguments: str) -> str:
         """A call of a function of this program."""
         called = sql_name(name)
-        self.functions.setdefault(called, Needed(called, does))
+        self.functions.setdefault(called, RequiredFunction(called, does))
         return f"{called}({', '.join(arguments)})"
 
     def call(self, name: str, does: Scalar | Aggregate, arguments: Sequence[Bound]) -> str:
@@ -291,7 +291,7 @@ class Expressions:
             name = f"{name} {self._catching}"
             does = late_errors.catching(does, keeps=self._catching == late_errors.ERROR_OF)
         called = sql_name(name, told)
-        self.functions.setdefault(called, Needed(called, does, told))
+        self.functions.setdefault(called, RequiredFunction(called, does, told))
         return f"{called}({', '.join(map(self.text, arguments))})"
 
     def implementation(self, function: str) -> Inline | Scalar | Aggregate | Rows:

@@ -32,7 +32,7 @@ from query.bound.bound_parts import all_parts, relations_of, rewritten, within
 from query.bound.volatile import gives_volatile, is_volatile
 from query.catalog.catalog import Catalog
 from query.emit.estimates import computed_to_estimate, found_rows
-from query.emit.failing import fails_itself, has_query, may_fail
+from query.emit.fallibility import fails_itself, has_query, may_fail
 from query.emit.guards import fetched_first
 from query.emit.late_errors import apart, behind
 from query.emit.scans import indexed_columns

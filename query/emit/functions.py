@@ -13,10 +13,10 @@ from query.types import Value
 
 
 @dataclass(frozen=True, slots=True)
-class Together:
+class ZippedFunctions:
     """Several set-returning functions whose rows are zipped. The call concatenates their argument lists."""
 
-    parts: tuple[Needed, ...]
+    parts: tuple[RequiredFunction, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,11 +27,11 @@ class InnerQuery:
 
 
 @dataclass(frozen=True, slots=True)
-class Needed:
+class RequiredFunction:
     """A function to register on the SQLite connection, under the name by which the emitted SQL calls it."""
 
     name: str
-    does: Scalar | Aggregate | Rows | Together | InnerQuery
+    does: Scalar | Aggregate | Rows | ZippedFunctions | InnerQuery
     types: tuple[int, ...] = ()  # of the arguments, if it is told them
     arity: int = -1  # of `Rows`
     ordinality: bool = False  # its rows have their number as a last column
@@ -40,7 +40,7 @@ class Needed:
     defined: tuple[tuple[str, int, int], ...] = ()  # the columns, if the statement says them
 
 
-Functions = dict[str, Needed]
+Functions = dict[str, RequiredFunction]
 """By name."""
 
 

@@ -37,8 +37,8 @@ from query.bound.bound_parts import all_parts, rewritten, within
 from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.emit.estimates import cost
-from query.emit.failing import has_query, is_harmless, may_fail
-from query.emit.lifted import sources_of
+from query.emit.fallibility import has_query, is_harmless, may_fail
+from query.emit.query_splitting import sources_of
 from query.emit.scans import as_one, in_order_of_cost, indexed_columns
 from query.emit.semi_joins import with_lazy_keys
 from query.emit.terms import comparison_of, operands_of, terms_of

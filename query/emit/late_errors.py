@@ -14,8 +14,8 @@ from dataclasses import replace
 from query.bound.bound import Aggregated, Apply, Bound, BoundQuery, Choice, FirstKnown, IsWhat, Windowed
 from query.bound.bound_parts import within
 from query.bound.volatile import is_volatile
-from query.context.settings import Moment
-from query.emit.failing import may_fail
+from query.context.settings import StatementContext
+from query.emit.fallibility import may_fail
 from query.errors import SqlError
 from query.functions.library import Scalar
 from query.types import TEXT, Value
@@ -24,7 +24,7 @@ OR_NULL, ERROR_OF, RAISED = "or null", "error of", "raised"
 """Functions of the emitter's own: a value in which failing calls are NULL; the first error of values; its end."""
 
 CAUGHT = -1
-"""The place in `Moment.aside` of an error on its way to `ERROR_OF`."""
+"""The place in `StatementContext.aside` of an error on its way to `ERROR_OF`."""
 
 NOT_OF_A_ROW = ("53", "57")
 """Classes of errors that end a statement wherever it is."""
@@ -33,7 +33,7 @@ NOT_OF_A_ROW = ("53", "57")
 def catching(does: Scalar, *, keeps: bool) -> Scalar:
     """The same function with NULL for an error, which it may keep for `ERROR_OF`."""
 
-    def call(moment: Moment, *arguments: object) -> Value:
+    def call(moment: StatementContext, *arguments: object) -> Value:
         try:
             return does.call(moment, *arguments) if does.momentary else does.call(*arguments)
         except SqlError as error:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from mesh.dataclass import dataclass
-from query.bind.blanks import is_whole
+from query.bind.char_padding import is_whole
 from query.bound.bound import (
     Aggregated,
     Bound,
@@ -35,11 +35,13 @@ from query.bound.bound import (
 from query.bound.bound_parts import all_parts, common_uses, relations_of, within
 from query.bound.plain_queries import pulled_up
 from query.bound.volatile import gives_volatile, is_volatile
-from query.emit.failing import query_may_fail
+from query.emit.fallibility import query_may_fail
 from query.emit.first_error import in_order
 from query.emit.functions import Functions, calls_volatile, sql_name
 from query.emit.guards import guarded
-from query.emit.lifted import (
+from query.emit.lateral import LateralEmitter
+from query.emit.literals import literal
+from query.emit.query_splitting import (
     compares,
     expanded_last,
     expands_last,
@@ -52,8 +54,6 @@ from query.emit.lifted import (
     with_mark,
     without_doubles,
 )
-from query.emit.literals import literal
-from query.emit.rows_beside import RowsBeside
 from query.errors import SqlError, unsupported
 from query.functions.library import Scalar
 from query.resolution.system_tables import SEQUENCE
@@ -65,7 +65,7 @@ LIFTED_FROM = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class EmittedQuery:
     """An emitted SQLite statement, with the functions and system tables that its connection needs."""
 
     text: str
@@ -74,12 +74,12 @@ class Written:
     system: frozenset[str]  # tables that have to be made before
 
 
-def write_query(emitter: Emitter, query: BoundQuery) -> Written:
+def write_query(emitter: Emitter, query: BoundQuery) -> EmittedQuery:
     """The whole statement."""
-    return Written(emitter.statement(query), emitter.functions, emitter.inputs, frozenset(emitter.system))
+    return EmittedQuery(emitter.statement(query), emitter.functions, emitter.inputs, frozenset(emitter.system))
 
 
-class Emitter(RowsBeside):
+class Emitter(LateralEmitter):
     """Emits SQLite SQL for a bound query. Use one instance per statement."""
 
     _outermost: BoundQuery | None = None

@@ -39,7 +39,7 @@ SCALED = {
 
 
 @dataclass(frozen=True, slots=True)
-class Whole:
+class ScaledInteger:
     """A SQLite integer expression that represents a numeric scaled by 10^digits.
 
     SQLite overflows to a float and treats the text NaN as 0, so such rows are summed separately.
@@ -63,16 +63,16 @@ POWER_MAX = 18
 """10 to it is a whole number of SQLite's."""
 
 
-def combined(function: str, left: Whole, right: Whole) -> Whole | None:
+def combined(function: str, left: ScaledInteger, right: ScaledInteger) -> ScaledInteger | None:
     """What a function of the library gives for these, with as many digits as PostgreSQL shows; None: it is another."""
     columns = left.columns | right.columns
     if function == "numeric_mul":
-        return Whole(f"({left.text} * {right.text})", left.digits + right.digits, columns)
+        return ScaledInteger(f"({left.text} * {right.text})", left.digits + right.digits, columns)
     sign = {"numeric_add": "+", "numeric_sub": "-"}.get(function)
     digits = max(left.digits, right.digits)
     if sign is None or digits - min(left.digits, right.digits) > POWER_MAX:
         return None
-    return Whole(f"({left.scaled(digits)} {sign} {right.scaled(digits)})", digits, columns)
+    return ScaledInteger(f"({left.scaled(digits)} {sign} {right.scaled(digits)})", digits, columns)
 
 
 def _total(high: int | None, low: int | None, otherwise: str | None, digits: int) -> int | None:

@@ -30,7 +30,7 @@ from query.bound.volatile import is_volatile
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
 from query.emit.estimates import cost
-from query.emit.failing import has_query, is_harmless, may_be_repeated, may_fail
+from query.emit.fallibility import has_query, is_harmless, may_be_repeated, may_fail
 from query.emit.semi_joins import with_lazy_keys
 from query.emit.terms import comparison_of, terms_of
 from query.types import BOOL

@@ -26,7 +26,7 @@ from query.bound.bound import (
 from query.bound.bound_parts import within
 from query.bound.plain_queries import plain_targets
 from query.bound.volatile import is_volatile
-from query.emit.failing import may_fail
+from query.emit.fallibility import may_fail
 
 KEYS_MAX = 4
 """Each is computed once more for each later one that can fail."""

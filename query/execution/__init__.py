@@ -6,5 +6,5 @@ then certifies the entry: it checks for conflicts and constraint violations befo
 
 A row has an id (`number` in the code) and a version stamp, which changes when a commit changes the row.
 
-Start with `query.execution.plans`, `query.execution.runner` and `query.execution.transaction`.
+Start with `query.execution.planning.plans`, `query.execution.runner` and `query.execution.transaction`.
 """

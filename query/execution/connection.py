@@ -16,13 +16,13 @@ from query.bound.routine_calls import DEFERRED_CALL, IN_SQLITE
 from query.bound.volatile import VOLATILE
 from query.catalog.definitions import Column
 from query.context import interrupts
-from query.context.settings import Moment
-from query.emit.functions import Functions, InnerQuery, Needed, Together, sql_name
-from query.emit.queries import Written
+from query.context.settings import StatementContext
+from query.emit.functions import Functions, InnerQuery, RequiredFunction, ZippedFunctions, sql_name
+from query.emit.queries import EmittedQuery
 from query.errors import SqlError, unsupported
-from query.execution.overlay import Overlay, tables_of
-from query.execution.row_functions import RowFunction
-from query.execution.system_tables import SystemTable, add_system_table
+from query.execution.reading.row_functions import RowFunction
+from query.execution.reading.system_tables import SystemTable, add_system_table
+from query.execution.uncommitted.overlay import Overlay, tables_of
 from query.functions.library import Accumulator, Aggregate, Rows, Scalar
 from query.shards.writing.involvement import sharded_tables
 from query.store import equal_values
@@ -53,8 +53,8 @@ class Connection:
         self.sqlite = connection
         connection.pragma("case_sensitive_like", True)
         equal_values.provide(connection)
-        self._moment: Moment | None = Moment()
-        self._make_moment: Callable[[], Moment] = Moment
+        self._moment: StatementContext | None = StatementContext()
+        self._make_moment: Callable[[], StatementContext] = StatementContext
         self.show: Callable[[str], None] = lambda text: None
         """Called with each statement's SQL before it runs, to make the transaction's own changes visible to it."""
         self.make_host: Callable[[], SessionHost] | None = None
@@ -106,12 +106,12 @@ class Connection:
         text = compared(column, name := f"c{column.number}")
         return f"k{column.number}" if text != name and table in self._sharded() else text
 
-    def begin(self, moment: Callable[[], Moment]) -> None:
+    def begin(self, moment: Callable[[], StatementContext]) -> None:
         """Start a statement. Its function context is built lazily, because few functions need it."""
         self._moment, self._make_moment = None, moment
 
     @contextmanager
-    def other_moment(self, moment: Callable[[], Moment]) -> Iterator[None]:
+    def other_moment(self, moment: Callable[[], StatementContext]) -> Iterator[None]:
         """Switch to a nested statement's function context, and restore the outer one afterwards."""
         before = self._moment, self._make_moment
         self.begin(moment)
@@ -121,13 +121,13 @@ class Connection:
             self._moment, self._make_moment = before
 
     @property
-    def moment(self) -> Moment:
+    def moment(self) -> StatementContext:
         """The current statement's context for SQL functions: settings, role and timestamps."""
         if self._moment is None:
             self._moment = self._make_moment()
         return self._moment
 
-    def run(self, written: Written, inputs: Sequence[Value] = ()) -> apsw.Cursor:
+    def run(self, written: EmittedQuery, inputs: Sequence[Value] = ()) -> apsw.Cursor:
         """Register the functions that a translated statement needs, run it, and return its cursor."""
         self.provide(written.functions, written.system)
         return self.execute(written.text, tuple(inputs[: written.inputs]))
@@ -170,19 +170,19 @@ class Connection:
             add_system_table(self.sqlite, called, SystemTable(name, lambda: self.moment))
             self._known.add(called)
 
-    def _register(self, needed: Needed) -> None:
+    def _register(self, needed: RequiredFunction) -> None:
         match needed.does:
             case Scalar():
                 call = self._scalar(needed, needed.does)
                 self.sqlite.create_scalar_function(needed.name, call, -1, deterministic=False)
             case Aggregate():
                 self._register_aggregate(needed, needed.does)
-            case Rows() | Together():
+            case Rows() | ZippedFunctions():
                 self._row_function(needed).register(self.sqlite, needed.name)
             case InnerQuery():
                 RowFunction(self._inner_rows, 2, needed.does.width).register(self.sqlite, needed.name)
 
-    def _scalar(self, needed: Needed, does: Scalar) -> Callable[..., Any]:
+    def _scalar(self, needed: RequiredFunction, does: Scalar) -> Callable[..., Any]:
         if needed.name.startswith(IN_SQLITE):
             return _pack if needed.name == sql_name(DEFERRED_CALL) else self._call_routine
         call, name = self._called(does, needed.types), needed.name
@@ -198,7 +198,7 @@ class Connection:
         assert isinstance(text, str) and isinstance(packed, bytes), "written by the emitter"
         return self.sqlite.execute(text, msgpack.unpackb(packed))
 
-    def _register_aggregate(self, needed: Needed, does: Aggregate) -> None:
+    def _register_aggregate(self, needed: RequiredFunction, does: Aggregate) -> None:
         make = _group(needed, lambda: self.moment)
         if needed.framed:
             self.sqlite.create_window_function(needed.name, lambda: _Framed(make, strict=does.strict))
@@ -226,7 +226,7 @@ class Connection:
             call = lambda *arguments: momentary(self.moment, *arguments)  # noqa: E731
         return _with_safe_point(call, is_strict=does.strict)
 
-    def _row_function(self, needed: Needed) -> RowFunction:
+    def _row_function(self, needed: RequiredFunction) -> RowFunction:
         call, width = self._rows_of(needed)
         if not needed.ordinality:
             return RowFunction(call, needed.arity, width)
@@ -236,9 +236,9 @@ class Connection:
 
         return RowFunction(numbered, needed.arity, width + 1)
 
-    def _rows_of(self, needed: Needed) -> tuple[Callable[..., Iterable[Row]], int]:
+    def _rows_of(self, needed: RequiredFunction) -> tuple[Callable[..., Iterable[Row]], int]:
         """Return the callable of a set-returning function, and its number of columns."""
-        if isinstance(needed.does, Together):
+        if isinstance(needed.does, ZippedFunctions):
             parts = [(*self._rows_of(part), part.arity) for part in needed.does.parts]
             return partial(_side_by_side, parts), sum(width for _, width, _ in parts)
         assert isinstance(needed.does, Rows), "nothing else gives rows"
@@ -298,7 +298,7 @@ def _side_by_side(parts: Sequence[tuple[Callable[..., Iterable[Row]], int, int]]
         yield tuple(whole)
 
 
-def _group(needed: Needed, moment: Callable[[], Moment]) -> Callable[[], Accumulator]:
+def _group(needed: RequiredFunction, moment: Callable[[], StatementContext]) -> Callable[[], Accumulator]:
     """Return a factory of per-group accumulators, which get the statement context and argument types if needed."""
     does = needed.does
     assert isinstance(does, Aggregate) and does.make is not None, "those without are text"

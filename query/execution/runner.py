@@ -18,10 +18,10 @@ import trio
 
 from query.context.interrupts import CpuBudget, Deadline, run_until, watch
 from query.errors import SqlError
-from query.execution.replay import Replay
-from query.execution.sequences import NoValueLeft
-from query.execution.sqlite_errors import translated
-from query.execution.turns import Turns, lower_priority
+from query.execution.fairness import SlowStatements, lower_priority
+from query.execution.reading.replay import Replay
+from query.execution.reading.sqlite_errors import translated
+from query.execution.sequence.cache import NoValueLeft
 from query.shards.reading.errors import SnapshotTooOld
 from query.spill.rows import Pace
 
@@ -49,7 +49,7 @@ class NeedsThread(apsw.InterruptError):
     """A job on the event loop has to wait for other nodes. It restarts in a thread, without being marked as slow."""
 
 
-class TakesLong(Exception):
+class NeedsWorker(Exception):
     """A statement exceeded its time slice and should restart in the worker process. Its effects have been undone."""
 
 
@@ -62,7 +62,7 @@ class Runner:
         turns: The record of statements that are too slow for the event loop.
     """
 
-    def __init__(self, connection: apsw.Connection, threads: trio.CapacityLimiter, turns: Turns) -> None:
+    def __init__(self, connection: apsw.Connection, threads: trio.CapacityLimiter, turns: SlowStatements) -> None:
         self._sqlite = connection
         self._turns = turns
         self._job_deadline = Deadline(NEVER)
@@ -83,7 +83,7 @@ class Runner:
         self.was_aside = False
         """Whether the last job ran in a thread, so that other sessions may have run meanwhile."""
         self.may_leave: Callable[[], bool] | None = None
-        """Returns whether the worker can execute the new statement. If so, a slow first job raises `TakesLong`."""
+        """Returns whether the worker can execute the new statement. If so, a slow first job raises `NeedsWorker`."""
         self._pause = trio.CancelScope()
         self.waits_for = ""
         """The statement's current wait, named like PostgreSQL's `wait_event`; empty if it is not waiting."""
@@ -94,7 +94,7 @@ class Runner:
         """Start a new statement, discarding any earlier cancel request.
 
         Args:
-            statement: The hash by which `Turns` tracks slow statements; 0 for no tracking.
+            statement: The hash by which `SlowStatements` tracks slow statements; 0 for no tracking.
         """
         self._statement = statement
         self._is_cancelled, self.may_leave = False, None
@@ -261,7 +261,7 @@ class Runner:
             if self._statement and not is_long:
                 self._turns.was_long(self._statement)
         if may_leave is not None and (not is_long or not self._turns.gives(self._statement)) and may_leave():
-            raise TakesLong
+            raise NeedsWorker
         try:
             if is_resumed:
                 return await self._run_aside(job, ends)

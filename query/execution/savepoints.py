@@ -9,8 +9,8 @@ from query.catalog.catalog import Catalog
 from query.catalog.definitions import Object
 from query.context.parameters import Parameters
 from query.errors import SqlError
-from query.execution.own_sequences import OwnSequences
-from query.execution.timing import SavedTiming
+from query.execution.sequence.private_sequences import OwnSequences
+from query.execution.writing.deferred_constraints import SavedTiming
 
 
 @dataclass(frozen=True, slots=True)

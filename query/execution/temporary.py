@@ -12,8 +12,8 @@ from dataclasses import replace
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Database, Function, Index, Object, Role, Schema, Sequence, Table, Trigger, View
 from query.errors import SqlError
-from query.execution.overlay import Overlay
-from query.execution.own_sequences import OwnSequences
+from query.execution.sequence.private_sequences import OwnSequences
+from query.execution.uncommitted.overlay import Overlay
 from query.store.entries import SetSequence
 
 ON_COMMIT_DROP = "drop"

@@ -18,28 +18,35 @@ from query.bind.locking import STRENGTHS
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Object, ShardedTable, Table
 from query.context.parameters import Parameters
-from query.emit.changes import WrittenChange
+from query.emit.changes import EmittedChange
 from query.errors import SqlError
-from query.execution.changed_rows import ChangedRow
-from query.execution.changing import Changing, Outcome
-from query.execution.clashes import refuse_clashes
-from query.execution.committing import commit_changes
-from query.execution.holders import Holder, Scope, as_parent
-from query.execution.implied_reads import read_by_rules
-from query.execution.locked_rows import LockedRows, RowTaken
-from query.execution.locks import KEY_SHARE, NO_LOCK, UPDATE, Rows
-from query.execution.outdated import is_affected
-from query.execution.own_sequences import OwnSequences
-from query.execution.plans import OldPlan, Plan
-from query.execution.races import Races
-from query.execution.rules import is_plain, parents_of
+from query.execution.commit.ddl_conflicts import refuse_clashes
+from query.execution.commit.preparation import commit_changes
+from query.execution.concurrency.acquisition import (
+    give_back_keys,
+    is_late,
+    take_changed,
+    take_rows,
+    take_table,
+    wait_for,
+)
+from query.execution.concurrency.holders import Holder, Scope, as_parent
+from query.execution.concurrency.locked_rows import LockedRows, RowLockConflict
+from query.execution.concurrency.locks import KEY_SHARE, NO_LOCK, UPDATE, Rows
+from query.execution.concurrency.races import RaceDetector
+from query.execution.concurrency.table_locks import WRITING
+from query.execution.planning.implied_reads import read_by_rules
+from query.execution.planning.invalidation import is_affected
+from query.execution.planning.plans import Plan, StalePlan
+from query.execution.resources import SessionResources
 from query.execution.savepoints import Savepoint, place_of
-from query.execution.sequences import NoValueLeft, Taken
-from query.execution.settling import Changed, Settling, changed
-from query.execution.table_locks import WRITING
-from query.execution.taking import give_back_keys, is_late, take_changed, take_rows, take_table, wait_for
-from query.execution.timing import Timing
-from query.execution.tools import Tools
+from query.execution.sequence.cache import NoValueLeft, Taken
+from query.execution.sequence.private_sequences import OwnSequences
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.writing.constraints import is_plain, parents_of
+from query.execution.writing.deferred_constraints import DeferredConstraints
+from query.execution.writing.executor import Changed, WriteExecutor, changed
+from query.execution.writing.row_evaluator import Outcome, RowEvaluator
 from query.prepared import Row
 from query.shards.writing.images import Images
 from query.shards.writing.involvement import defines_involved, involved_tables, sharded_tables
@@ -63,7 +70,7 @@ class Transaction:
         is_read_only: Whether writes are forbidden.
     """
 
-    tools: Tools
+    tools: SessionResources
     catalog: Catalog
     isolation: str = READ_COMMITTED
     is_read_only: bool = False
@@ -89,7 +96,7 @@ class Transaction:
     returned: dict[int, Several[Row]] = field(default_factory=dict)
     """The result rows of each part of the last statement with a data-modifying WITH."""
     own: OwnSequences = field(default_factory=OwnSequences)
-    timing: Timing = field(default_factory=Timing)
+    timing: DeferredConstraints = field(default_factory=DeferredConstraints)
     _objects: dict[int, Object | None] = field(default_factory=dict)
     _direct: Changed | None = None
     _images: Images | None = None
@@ -150,9 +157,9 @@ class Transaction:
 
     @contextmanager
     def planned(self) -> Iterator[None]:
-        """Raise `OldPlan` after the block if DDL invalidated the statement's plan meanwhile.
+        """Raise `StalePlan` after the block if DDL invalidated the statement's plan meanwhile.
 
-        The daemon may apply DDL at any time. `OldPlan` replaces any error from the block, which the DDL may have
+        The daemon may apply DDL at any time. `StalePlan` replaces any error from the block, which the DDL may have
         caused.
         """
         error: SqlError | None = None
@@ -163,14 +170,14 @@ class Transaction:
         self.check_plan(error)
 
     def check_plan(self, error: SqlError | None = None, *, is_strict: bool = False) -> None:
-        """Raise `OldPlan` if DDL has invalidated the statement's plan, or else `error` if there is one.
+        """Raise `StalePlan` if DDL has invalidated the statement's plan, or else `error` if there is one.
 
         Args:
             is_strict: The catalog may have been stale when the statement began, so any DDL counts.
         """
         row = self.tools.connection.sqlite.execute("SELECT entry FROM changed WHERE oid = 0").fetchone()
         if row is None or (row[0] != self.stored.version and self._is_outdated(is_strict=is_strict)):
-            raise OldPlan from error
+            raise StalePlan from error
         if error is not None:
             raise error
 
@@ -210,11 +217,11 @@ class Transaction:
         return self.locked.keep(self.tools.connection.sqlite, self.stored, is_snapshot=self.has_snapshot)
 
     async def wait_for(self, other: Holder) -> None:
-        """Wait until another transaction releases its locks; see `query.execution.taking.wait_for`."""
+        """Wait until another transaction releases its locks; see `query.execution.concurrency.acquisition.wait_for`."""
         await wait_for(self, other)
 
     async def take_rows(self, rows: Rows, strength: int) -> bool:
-        """Lock rows for a constraint check; see `query.execution.taking.take_rows`."""
+        """Lock rows for a constraint check; see `query.execution.concurrency.acquisition.take_rows`."""
         return await take_rows(self, rows, strength)
 
     async def _let_refer(self, parents: Scope) -> bool:
@@ -246,7 +253,7 @@ class Transaction:
         for oid, value in sequences:
             self.restarts[oid] = OwnSequences()  # a new object, because a savepoint may hold the old one
             self.restarts[oid].set(SetSequence(oid, value, is_called=False))
-            self.define([(oid, self.catalog.find(oid))])  # see `execution.sequences`
+            self.define([(oid, self.catalog.find(oid))])  # see `query.execution.sequence.cache`
 
     def own_sequences(self, sequence: int) -> OwnSequences | None:
         """Return the local allocator of a new, restarted or temporary sequence; None if values come through Raft."""
@@ -259,7 +266,7 @@ class Transaction:
 
     # --- changing rows ----------------------------------------------------------------------------------------
 
-    async def change(self, written: WrittenChange, inputs: Several[Value], *, is_last: bool) -> Outcome:
+    async def change(self, written: EmittedChange, inputs: Several[Value], *, is_last: bool) -> Outcome:
         """Execute an INSERT, UPDATE or DELETE.
 
         Args:
@@ -271,7 +278,7 @@ class Transaction:
         is_stored = not self._objects and not self.is_temporary(table.oid) and self.registration.since is None
         locks_keys = self.tools.locks.have_keys or self.tools.locks.keeper is not None
         if is_last and is_stored and not locks_keys and is_plain(written, table, self.catalog):
-            changing = Changing(self.tools.connection, self.tools.overlay)
+            changing = RowEvaluator(self.tools.connection, self.tools.overlay)
             find = partial(changing.find, written, table, inputs, lambda row: None)
             (found,) = await self._changed(
                 [written], lambda _: [changed(written, table, find(), self.catalog)], is_last=is_last
@@ -295,25 +302,25 @@ class Transaction:
             outcome = await self.change(plan.change, inputs, is_last=is_last)
             return outcome.count, outcome.returned
         parts, self.returned = plan.parts, {}
-        changes = [part.does for part in parts if isinstance(part.does, WrittenChange)]
+        changes = [part.does for part in parts if isinstance(part.does, EmittedChange)]
         found = await self._changed(
             changes, lambda settling: settling.together(parts, inputs, self.returned), is_last=is_last
         )
         return found[-1].outcome.count if plan.change else len(self.returned[0]), self.returned[0]
 
-    def settling(self) -> Settling:
+    def settling(self) -> WriteExecutor:
         """Create the executor for one write of this transaction."""
         newest = self.tools.short_reads if self.has_snapshot else None
-        return Settling(self.tools.connection, self.tools.overlay, self.catalog, self.write, self.timing, newest)
+        return WriteExecutor(self.tools.connection, self.tools.overlay, self.catalog, self.write, self.timing, newest)
 
     async def _changed(
-        self, changes: Several[WrittenChange], job: Callable[[Settling], list[Changed]], *, is_last: bool
+        self, changes: Several[EmittedChange], job: Callable[[WriteExecutor], list[Changed]], *, is_last: bool
     ) -> list[Changed]:
         """Run a write job and lock its rows, restarting it after each wait or race. Return its changes."""
         for written in changes:
             if self.is_read_only and not self.is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
-        version, races = self.tools.overlay.version, Races(self.tools, (each.table for each in changes))
+        version, races = self.tools.overlay.version, RaceDetector(self.tools, (each.table for each in changes))
         self.locked.skip_none()
         job = self.tools.runner.replay.restartable(job)
         while True:
@@ -335,11 +342,11 @@ class Transaction:
                     error = raised
                 self.check_plan(error)
                 other = await take_changed(self, found, settling.keys, races, is_last=is_last)
-            except OldPlan:
+            except StalePlan:
                 give_back_keys(self, races)
                 self._again(version)
                 raise
-            except RowTaken as error:
+            except RowLockConflict as error:
                 other = error.holder
             except NoValueLeft as error:
                 taken = len(self.taken)
@@ -352,12 +359,12 @@ class Transaction:
             if other is not None and other is not self.holder:
                 await self.wait_for(other)
 
-    async def _are_old(self, found: Several[Changed], races: Races) -> bool:
+    async def _are_old(self, found: Several[Changed], races: RaceDetector) -> bool:
         if self.has_snapshot:  # a restart would find the same rows
             self.locked.refuse_old(each for change in found for each in change.rows)
         return not self.has_snapshot and await is_late(self, found, races)
 
-    def _checked(self, job: Callable[[Settling], list[Changed]], settling: Settling) -> list[Changed]:
+    def _checked(self, job: Callable[[WriteExecutor], list[Changed]], settling: WriteExecutor) -> list[Changed]:
         found = job(settling)
         self.locked.check(each for change in found for each in change.rows)
         self.take_images(found, settling.keys.get(KEY_SHARE, {}))

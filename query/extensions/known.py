@@ -10,7 +10,7 @@ ALWAYS = "plpgsql"
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class AvailableExtension:
     name: str
     version: str
     comment: str
@@ -20,17 +20,17 @@ class Known:
 KNOWN = {
     each.name: each
     for each in (
-        Known("btree_gin", "1.3", "support for indexing common datatypes in GIN"),
-        Known("citext", "1.6", "data type for case-insensitive character strings"),
-        Known("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
-        Known("pgcrypto", "1.3", "cryptographic functions"),
-        Known(ALWAYS, "1.0", "PL/pgSQL procedural language"),
-        Known("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
+        AvailableExtension("btree_gin", "1.3", "support for indexing common datatypes in GIN"),
+        AvailableExtension("citext", "1.6", "data type for case-insensitive character strings"),
+        AvailableExtension("pg_trgm", "1.6", "text similarity measurement and index searching based on trigrams"),
+        AvailableExtension("pgcrypto", "1.3", "cryptographic functions"),
+        AvailableExtension(ALWAYS, "1.0", "PL/pgSQL procedural language"),
+        AvailableExtension("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
     )
 }
 
 
-def require(name: str, version: str = "") -> Known:
+def require(name: str, version: str = "") -> AvailableExtension:
     """Return an available extension.
 
     Raises:

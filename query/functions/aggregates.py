@@ -53,7 +53,7 @@ def average(total: Decimal, count: int) -> str:
     return printed(divided(total, Decimal(count)))
 
 
-class WholeSum:
+class IntegerSum:
     """Integer `sum` in Python, for expensive arguments and window frames, where SQLite's sums cannot be used."""
 
     def __init__(self) -> None:
@@ -67,25 +67,25 @@ class WholeSum:
         return str(self.total) if self.count else None
 
 
-class WholeAverage(WholeSum):
+class IntegerAverage(IntegerSum):
     def final(self) -> str | None:
         return average(Decimal(self.total), self.count) if self.count else None
 
 
 LIBRARY.add(
-    "sum(int8)", Aggregate(WholeSum, parts=(HIGH, LOW), finish=Scalar(lambda high, low: str(_whole(high, low))))
+    "sum(int8)", Aggregate(IntegerSum, parts=(HIGH, LOW), finish=Scalar(lambda high, low: str(_whole(high, low))))
 )
 LIBRARY.add(
     "avg(int8)",
     Aggregate(
-        WholeAverage,
+        IntegerAverage,
         parts=(HIGH, LOW, "count({0})"),
         finish=Scalar(lambda high, low, count: average(Decimal(_whole(high, low)), count)),
     ),
 )
 for _name in ("avg(int2)", "avg(int4)"):
     finish = Scalar(lambda total, count: average(Decimal(total), count))
-    LIBRARY.add(_name, Aggregate(WholeAverage, parts=("sum({0})", "count({0})"), finish=finish))
+    LIBRARY.add(_name, Aggregate(IntegerAverage, parts=("sum({0})", "count({0})"), finish=finish))
 
 
 # Exact numbers.

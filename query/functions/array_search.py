@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from query.context import interrupts
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Accumulator, Aggregate, Library, Scalar
 from query.types import ELEMENT_OF, Value
@@ -85,7 +85,7 @@ def replace(kinds: Kinds, array: bytes | None, element: Value, other: Value) -> 
 
 @LIBRARY.scalar("array_to_text_null", strict=False, typed=True, momentary=True)
 def to_string(
-    moment: Moment, kinds: Kinds, array: bytes | None, separator: str | None, null: str | None = None
+    moment: StatementContext, kinds: Kinds, array: bytes | None, separator: str | None, null: str | None = None
 ) -> str | None:
     """The elements one after the other; a NULL is passed over, or has a text of its own."""
     if array is None or separator is None:
@@ -172,7 +172,7 @@ LIBRARY.add("array_agg(anynonarray)", Aggregate(_Elements, strict=False))
 LIBRARY.add("array_agg(anyarray)", Aggregate(_Arrays, strict=False))
 
 
-class _Chosen:
+class _MinMax:
     """The largest or the smallest value, for types whose stored forms SQLite can't compare."""
 
     def __init__(self, type_: int, sign: int) -> None:
@@ -192,7 +192,7 @@ class _Chosen:
 
 
 def _choice(sign: int) -> Callable[[Kinds], Accumulator]:
-    return lambda kinds: _Chosen(kinds[0], sign)
+    return lambda kinds: _MinMax(kinds[0], sign)
 
 
 for _type in ("anyarray", "interval"):

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
 from query.context import interrupts
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
-from query.functions.date_patterns import ROMAN, Kind, Piece, is_separator, parse
+from query.functions.date_patterns import ROMAN, Kind, PatternToken, is_separator, parse
 from query.functions.library import Library
 from query.values.calendar import (
     DATE_END,
@@ -29,7 +29,7 @@ from query.values.calendar import (
     iso_week_start,
     month_length,
 )
-from query.values.date_words import MONTH_NAMES, MONTHS, WEEKDAYS, Complaint
+from query.values.date_tokens import MONTH_NAMES, MONTHS, WEEKDAYS, DateInputErrors
 from query.values.dates import checked, round_to
 from query.values.zones import session_zone
 
@@ -130,7 +130,7 @@ class Reader:
             self.at += 1
             self.extra += 1
 
-    def _take_field(self, index: int, piece: Piece) -> None:
+    def _take_field(self, index: int, piece: PatternToken) -> None:
         field = piece.field
         if field in _GREGORIAN or field in _ISO:
             if self.iso not in (None, field in _ISO):
@@ -152,13 +152,13 @@ class Reader:
         if piece.ordinal:
             self.at += 2
 
-    def set(self, slot: str, value: int, piece: Piece) -> None:
+    def set(self, slot: str, value: int, piece: PatternToken) -> None:
         if slot and self.get(slot) not in (0, value):
             detail = "This value contradicts a previous setting for the same field type."
             raise SqlError("22007", f'conflicting values for "{piece.text}" field in formatting string', detail=detail)
         self.values[slot] = value
 
-    def _take_word(self, piece: Piece) -> None:
+    def _take_word(self, piece: PatternToken) -> None:
         slot, words = _WORDS[piece.field]
         rest = self.text[self.at :].lower()
         # The longer one of XI and X, VII and VI.
@@ -172,7 +172,7 @@ class Reader:
         number = words.index(found) + (slot in ("month", "weekday"))
         self.set(slot, number, piece)
 
-    def _take_thousands(self, piece: Piece) -> None:
+    def _take_thousands(self, piece: PatternToken) -> None:
         match = re.compile(r"\s*([-+]?\d+),(\s*[-+]?\d{1,3})").match(self.text, self.at)
         if match is None:
             raise SqlError("22007", 'invalid input string for "Y,YYY"')
@@ -196,7 +196,7 @@ class Reader:
         following = self.pieces[index + 1]
         return following.field not in _DIGITS if following.kind is Kind.FIELD else not following.text.isdigit()
 
-    def _take_number(self, index: int, piece: Piece) -> None:
+    def _take_number(self, index: int, piece: PatternToken) -> None:
         field = piece.field
         length = int(field[2]) if field[:2] == "FF" else _LENGTHS.get(field, len(field))
         start = self.at
@@ -221,7 +221,7 @@ class Reader:
             at += 1
         return at
 
-    def _check_length(self, piece: Piece, length: int) -> None:
+    def _check_length(self, piece: PatternToken, length: int) -> None:
         start = self._start()
         hint = 'If your source string is not fixed-width, try using the "FM" modifier.'
         remaining = len(self.text) - start
@@ -235,7 +235,7 @@ class Reader:
             shown = self.text[start : start + length]
             raise SqlError("22007", f'invalid value "{shown}" for "{piece.text}"', detail=detail, hint=hint)
 
-    def _set_number(self, field: str, piece: Piece, value: int, length: int) -> None:
+    def _set_number(self, field: str, piece: PatternToken, value: int, length: int) -> None:
         slot = _SLOTS[field]
         if slot == "year":
             self.year_digits = len(field)
@@ -264,7 +264,7 @@ def _nearest(year: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class ParsedTimestamp:
     """The date, time of day, UTC offset and precision parsed from the input of `to_date` or `to_timestamp`."""
 
     days: int
@@ -273,9 +273,9 @@ class Given:
     precision: int  # how many digits of the second the pattern wants; -1: all
 
 
-def read(text: str, pattern: str) -> Given:
+def read(text: str, pattern: str) -> ParsedTimestamp:
     """The fields of a text put together."""
-    complaint = Complaint("timestamp", text)
+    complaint = DateInputErrors("timestamp", text)
     reader = Reader(text, pattern)
     reader.read()
     hour, minute, second, fraction = _clock(reader)
@@ -283,7 +283,7 @@ def read(text: str, pattern: str) -> Given:
     if not (0 <= hour < 24 and 0 <= minute < 60 and 0 <= second < 60 and 0 <= fraction < SECOND_US):
         complaint.field()
     time_us = ((hour * 60 + minute) * 60 + second) * SECOND_US + fraction
-    return Given(days, time_us, _east(reader, complaint), reader.precision)
+    return ParsedTimestamp(days, time_us, _east(reader, complaint), reader.precision)
 
 
 def _clock(reader: Reader) -> tuple[int, int, int, int]:
@@ -315,7 +315,7 @@ def _year(reader: Reader) -> int:
     return (century + 1) * 100 - rest + 1 if rest else century * 100 + 1
 
 
-def _days(reader: Reader, complaint: Complaint) -> int:
+def _days(reader: Reader, complaint: DateInputErrors) -> int:
     """The day, of whichever fields tell it: a Julian day, a week of ISO 8601, a day of the year, or month and day."""
     get = reader.get
     year, month, day = _year(reader), 1, 1
@@ -350,7 +350,7 @@ def _days(reader: Reader, complaint: Complaint) -> int:
     return days_of(year, month, day)
 
 
-def _east(reader: Reader, complaint: Complaint) -> int | None:
+def _east(reader: Reader, complaint: DateInputErrors) -> int | None:
     if not reader.zone_sign:
         return None
     hour, minute = reader.get("zone_hour"), reader.get("zone_minute")
@@ -377,7 +377,7 @@ def to_date(text: str, pattern: str) -> int:
 
 
 @LIBRARY.scalar("to_timestamp", momentary=True)
-def to_timestamp(moment: Moment, text: str, pattern: str) -> int:
+def to_timestamp(moment: StatementContext, text: str, pattern: str) -> int:
     given = read(text, pattern)
     local_us = given.days * DAY_US + given.time_us
     east = session_zone(moment.settings).offset_of(local_us) if given.east is None else given.east

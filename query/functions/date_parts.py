@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from decimal import Decimal
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.dates import timestamp_of_date
 from query.functions.library import Library, Scalar
@@ -32,7 +32,7 @@ from query.values.calendar import (
     iso_week,
     weekday,
 )
-from query.values.date_words import UNITS, WORD_LENGTH
+from query.values.date_tokens import UNITS, WORD_LENGTH
 from query.values.dates import unpack_timetz
 from query.values.intervals import unpack
 from query.values.numerics import printed
@@ -189,7 +189,7 @@ def of_timestamp(name: str, timestamp: int, east: int | None = None) -> Field | 
     return _infinite(unit, timestamp) if infinite else answer
 
 
-def of_instant(moment: Moment, name: str, timestamptz: int) -> Field | None:
+def of_instant(moment: StatementContext, name: str, timestamptz: int) -> Field | None:
     if timestamptz in (LATE, EARLY):
         return of_timestamp(name, timestamptz, 0)
     east = session_zone(moment.settings).offset_at(timestamptz)

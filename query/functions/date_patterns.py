@@ -21,7 +21,7 @@ class Kind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class PatternToken:
     """A token of a date format pattern: a field name as written, or a literal character."""
 
     kind: Kind
@@ -54,23 +54,25 @@ _PIECE = re.compile(
 
 
 @lru_cache(maxsize=128)
-def parse(pattern: str) -> tuple[Piece, ...]:
+def parse(pattern: str) -> tuple[PatternToken, ...]:
     """The pieces of a pattern, from left to right."""
-    pieces: list[Piece] = []
+    pieces: list[PatternToken] = []
     for match in interrupts.checked(_PIECE.finditer(pattern)):
         if match["name"]:
             prefix = (match["prefix"] or "").upper()
             ordinal = match["suffix"] if match["suffix"] in ("TH", "th") else ""
             pieces.append(
-                Piece(Kind.FIELD, match["name"], fill=prefix != "FM", local=prefix == "TM", ordinal=ordinal or "")
+                PatternToken(
+                    Kind.FIELD, match["name"], fill=prefix != "FM", local=prefix == "TM", ordinal=ordinal or ""
+                )
             )
         elif match["quoted"] is not None:
             pieces += [
-                Piece(Kind.TEXT, letter)
+                PatternToken(Kind.TEXT, letter)
                 for letter in interrupts.checked("".join(re.split(r"\\(.)", match["quoted"], flags=re.DOTALL)))
             ]
         elif letter := match["escaped"] or match["character"]:
-            pieces.append(Piece(_kind(letter), letter))
+            pieces.append(PatternToken(_kind(letter), letter))
     return tuple(pieces)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.date_parts import century, decade, millennium, unit_named, unsupported_unit
 from query.functions.dates import clock_timestamp, timestamp_of_date, to_instant, to_local
@@ -34,7 +34,7 @@ from query.values.calendar import (
     weekday,
 )
 from query.values.date_fields import read_offset
-from query.values.date_words import MONTHS, WEEKDAYS, Complaint
+from query.values.date_tokens import MONTHS, WEEKDAYS, DateInputErrors
 from query.values.dates import checked, checked_date
 from query.values.intervals import cut, pack, unpack
 from query.values.zones import Abbreviation, Zone, session_zone, zone_asked_for
@@ -92,7 +92,7 @@ def _trunc_in(zone: Zone | Abbreviation, name: str, timestamptz: int) -> int:
 
 
 @LIBRARY.scalar("timestamptz_trunc", momentary=True)
-def trunc_instant(moment: Moment, name: str, timestamptz: int) -> int:
+def trunc_instant(moment: StatementContext, name: str, timestamptz: int) -> int:
     return _trunc_in(session_zone(moment.settings), name, timestamptz)
 
 
@@ -157,11 +157,11 @@ def age(first: int, second: int) -> bytes:
 
 
 @LIBRARY.scalar("timestamptz_age", momentary=True)
-def age_of_instants(moment: Moment, first: int, second: int) -> bytes:
+def age_of_instants(moment: StatementContext, first: int, second: int) -> bytes:
     return age(to_local(moment, first), to_local(moment, second))
 
 
-def _midnight(moment: Moment) -> int:
+def _midnight(moment: StatementContext) -> int:
     return trunc("day", to_local(moment, moment.transaction_us))
 
 
@@ -197,7 +197,7 @@ def make_timestamp(year: int, month: int, day: int, hour: int, minute: int, seco
 
 
 @LIBRARY.scalar("make_timestamptz", momentary=True)
-def make_timestamptz(moment: Moment, *fields: int) -> int:
+def make_timestamptz(moment: StatementContext, *fields: int) -> int:
     return to_instant(moment, make_timestamp(*fields))
 
 
@@ -210,7 +210,7 @@ def make_timestamptz_in(*fields: int | str) -> int:
         hint = 'Numeric time zones must have "-" or "+" as first character.'
         raise SqlError("22023", f'invalid input syntax for type numeric time zone: "{zone}"', hint=hint)
     if zone[:1] in ("+", "-"):
-        east = read_offset(zone, Complaint("numeric time zone", zone))
+        east = read_offset(zone, DateInputErrors("numeric time zone", zone))
     else:
         east = zone_asked_for(zone).offset_of(timestamp)
     return checked(timestamp - east * SECOND_US)
@@ -256,7 +256,7 @@ LIBRARY.add(
 
 
 @LIBRARY.scalar("timeofday", momentary=True, constant=False)
-def time_of_day(moment: Moment) -> str:
+def time_of_day(moment: StatementContext) -> str:
     now_us = clock_timestamp(moment)
     local = to_local(moment, now_us)
     year, month, day = civil(local // DAY_US)

@@ -9,9 +9,9 @@ import math
 
 from mesh.dataclass import dataclass
 from query.context import interrupts
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
-from query.functions.date_patterns import ROMAN, Kind, Piece, parse
+from query.functions.date_patterns import ROMAN, Kind, PatternToken, parse
 from query.functions.library import Library
 from query.values.calendar import (
     DAY_US,
@@ -26,7 +26,7 @@ from query.values.calendar import (
     iso_week_start,
     weekday,
 )
-from query.values.date_words import MONTH_NAMES, MONTHS, WEEKDAYS
+from query.values.date_tokens import MONTH_NAMES, MONTHS, WEEKDAYS
 from query.values.intervals import unpack
 from query.values.zones import session_zone
 
@@ -34,7 +34,7 @@ LIBRARY = Library()
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class DateTimeFields:
     """The date and time fields that `to_char` formats. An interval has no weekday and may have negative fields."""
 
     year: int
@@ -62,7 +62,7 @@ def _rest(value: int, unit: int) -> int:
     return int(math.fmod(value, unit))
 
 
-def _number(shown: Shown, field: str) -> tuple[int, int] | None:
+def _number(shown: DateTimeFields, field: str) -> tuple[int, int] | None:
     """A field that is a number, and how wide it is, a minus has a place of its own in some; None: it is none."""
     match field:
         case "HH" | "HH12":
@@ -100,7 +100,7 @@ def _number(shown: Shown, field: str) -> tuple[int, int] | None:
     return _year(shown, field)
 
 
-def _year(shown: Shown, field: str) -> tuple[int, int] | None:
+def _year(shown: DateTimeFields, field: str) -> tuple[int, int] | None:
     if field not in ("YYYY", "YYY", "YY", "Y", "IYYY", "IYY", "IY", "I"):
         return None
     digits = len(field)
@@ -109,7 +109,7 @@ def _year(shown: Shown, field: str) -> tuple[int, int] | None:
     return (year if digits == 4 else _rest(year, 10**digits)), width
 
 
-def _dated(shown: Shown, piece: Piece) -> str:
+def _dated(shown: DateTimeFields, piece: PatternToken) -> str:
     """A field that intervals have not."""
     if shown.interval:
         hint = "Intervals are not tied to specific calendar dates."
@@ -136,20 +136,20 @@ def _dated(shown: Shown, piece: Piece) -> str:
     return name.ljust(9) if piece.fill and not piece.local and piece.field in ("MONTH", "DAY") else name
 
 
-def _like(piece: Piece, words: tuple[str, str]) -> str:
+def _like(piece: PatternToken, words: tuple[str, str]) -> str:
     """With points, or without, in letters as large as the pattern's."""
     word = words["." in piece.text]
     return word if piece.text.isupper() else word.lower()
 
 
-def _ordinal(number: str, piece: Piece) -> str:
+def _ordinal(number: str, piece: PatternToken) -> str:
     if not piece.ordinal:
         return number
     ending = "TH" if number[-2:-1] == "1" else {"1": "ST", "2": "ND", "3": "RD"}.get(number[-1], "TH")
     return number + (ending if piece.ordinal == "TH" else ending.lower())
 
 
-def _written(shown: Shown, piece: Piece) -> str:
+def _written(shown: DateTimeFields, piece: PatternToken) -> str:
     field = piece.field
     if (number := _number(shown, field)) is not None:
         value, width = number
@@ -173,7 +173,7 @@ def _written(shown: Shown, piece: Piece) -> str:
     return _dated(shown, piece)
 
 
-def _roman(shown: Shown, piece: Piece) -> str:
+def _roman(shown: DateTimeFields, piece: PatternToken) -> str:
     if not shown.month and not shown.year:
         return ""
     # Months of intervals go from -11 to 11; a whole year counts as December.
@@ -184,17 +184,17 @@ def _roman(shown: Shown, piece: Piece) -> str:
     return text.ljust(4) if piece.fill else text
 
 
-def _write(shown: Shown, pattern: str) -> str:
+def _write(shown: DateTimeFields, pattern: str) -> str:
     return "".join(
         _written(shown, piece) if piece.kind is Kind.FIELD else piece.text
         for piece in interrupts.checked(parse(pattern))
     )
 
 
-def _at(local_us: int, east: int = 0, zone: str = "") -> Shown:
+def _at(local_us: int, east: int = 0, zone: str = "") -> DateTimeFields:
     days, time_us = divmod(local_us, DAY_US)
     year, month, day = civil(days)
-    return Shown(year, month, day, *clock(time_us), days - days_of(year, 1, 1) + 1, east=east, zone=zone)
+    return DateTimeFields(year, month, day, *clock(time_us), days - days_of(year, 1, 1) + 1, east=east, zone=zone)
 
 
 @LIBRARY.scalar("timestamp_to_char")
@@ -203,7 +203,7 @@ def timestamp_to_char(timestamp: int, pattern: str) -> str | None:
 
 
 @LIBRARY.scalar("timestamptz_to_char", momentary=True)
-def timestamptz_to_char(moment: Moment, timestamptz: int, pattern: str) -> str | None:
+def timestamptz_to_char(moment: StatementContext, timestamptz: int, pattern: str) -> str | None:
     if timestamptz in (LATE, EARLY) or not pattern:
         return None
     zone = session_zone(moment.settings)
@@ -219,5 +219,5 @@ def interval_to_char(interval: bytes, pattern: str) -> str | None:
     sign = -1 if microseconds < 0 else 1
     hour, minute, second, fraction = (sign * part for part in clock(abs(microseconds)))
     year, month = int(months / 12), _rest(months, 12)
-    shown = Shown(year, month, days, hour, minute, second, fraction, months * 30 + days, interval=True)
+    shown = DateTimeFields(year, month, days, hour, minute, second, fraction, months * 30 + days, interval=True)
     return _write(shown, pattern)

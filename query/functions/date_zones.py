@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from query.context.settings import DEFAULT_SETTINGS, Moment
+from query.context.settings import DEFAULT_SETTINGS, StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
 from query.types import Value
@@ -76,7 +76,7 @@ LIBRARY.add(
 LIBRARY.add("timetz_izone", Scalar(lambda offset, timetz: _moved(by_interval(offset).offset_at(0), timetz)))
 
 
-def zone_rows(moment: Moment) -> Iterator[tuple[Value, ...]]:
+def zone_rows(moment: StatementContext) -> Iterator[tuple[Value, ...]]:
     now_us = moment.transaction_us
     for name in zone_names():
         if (zone := zone_named(name)) is not None:
@@ -84,7 +84,7 @@ def zone_rows(moment: Moment) -> Iterator[tuple[Value, ...]]:
             yield name, zone.abbreviation_at(now_us), east, int(zone.is_summer_at(now_us))
 
 
-def abbreviation_rows(moment: Moment) -> Iterator[tuple[Value, ...]]:
+def abbreviation_rows(moment: StatementContext) -> Iterator[tuple[Value, ...]]:
     now_us = moment.transaction_us
     for short in abbreviations():
         east = short.offset_at(now_us)

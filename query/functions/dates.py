@@ -1,6 +1,6 @@
 """Comparisons and casts of dates and times, and arithmetic with numbers of days.
 
-Functions that depend on the session's time zone receive it through a `Moment` argument.
+Functions that depend on the session's time zone receive it through a `StatementContext` argument.
 
 Source: PostgreSQL 15, `date.c` and `timestamp.c`.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.values.calendar import (
@@ -55,28 +55,28 @@ for _type in ("date", "time", "timetz", "timestamp"):
     LIBRARY.inline("min({0}, {1})", f"{_type}_smaller")
 
 
-def _day(_moment: Moment, days: int) -> float:
+def _day(_moment: StatementContext, days: int) -> float:
     """A date among timestamps. Some are later than all of them, but for infinity."""
     return math.inf if days == DATE_LATE else -math.inf if days == DATE_EARLY else days * DAY_US
 
 
-def _instant(_moment: Moment, timestamp: int) -> float:
+def _instant(_moment: StatementContext, timestamp: int) -> float:
     return math.inf if timestamp == LATE else -math.inf if timestamp == EARLY else timestamp
 
 
-def _local(moment: Moment, timestamp: int) -> float:
+def _local(moment: StatementContext, timestamp: int) -> float:
     """A timestamp without a zone as an instant."""
     if timestamp in (LATE, EARLY):
         return _instant(moment, timestamp)
     return timestamp - session_zone(moment.settings).offset_of(timestamp) * SECOND_US
 
 
-def _local_day(moment: Moment, days: int) -> float:
+def _local_day(moment: StatementContext, days: int) -> float:
     start = _day(moment, days)
     return _local(moment, int(start)) if TIMESTAMP_MIN <= start < TIMESTAMP_END else start
 
 
-Scale = Callable[[Moment, int], float]
+Scale = Callable[[StatementContext, int], float]
 """Where a value lies among others of another type."""
 
 
@@ -98,7 +98,7 @@ def _as_timestamp(place: int) -> str:
 
 def _dated(compare: Callable[[float, float], int], *, date_first: bool) -> Scalar:
     """The comparison of a date and a timestamp without a zone."""
-    nowhen = Moment()
+    nowhen = StatementContext()
     if date_first:
         return Scalar(lambda date, timestamp: int(compare(_day(nowhen, date), _instant(nowhen, timestamp))))
     return Scalar(lambda timestamp, date: int(compare(_instant(nowhen, timestamp), _day(nowhen, date))))
@@ -186,14 +186,14 @@ LIBRARY.inline(
 
 
 @LIBRARY.scalar("timestamp_timestamptz", momentary=True)
-def to_instant(moment: Moment, timestamp: int) -> int:
+def to_instant(moment: StatementContext, timestamp: int) -> int:
     """When the clocks of the session's zone show it."""
     if timestamp in (LATE, EARLY):
         return timestamp
     return checked(timestamp - session_zone(moment.settings).offset_of(timestamp) * SECOND_US)
 
 
-def shown(moment: Moment, timestamptz: int) -> int:
+def shown(moment: StatementContext, timestamptz: int) -> int:
     """What the clocks of the session's zone show then; near the end of time that is no timestamp any more."""
     if timestamptz in (LATE, EARLY):
         return timestamptz
@@ -201,17 +201,17 @@ def shown(moment: Moment, timestamptz: int) -> int:
 
 
 @LIBRARY.scalar("timestamptz_timestamp", momentary=True)
-def to_local(moment: Moment, timestamptz: int) -> int:
+def to_local(moment: StatementContext, timestamptz: int) -> int:
     return timestamptz if timestamptz in (LATE, EARLY) else checked(shown(moment, timestamptz))
 
 
 @LIBRARY.scalar("date_timestamptz", momentary=True)
-def instant_of_date(moment: Moment, date: int) -> int:
+def instant_of_date(moment: StatementContext, date: int) -> int:
     return to_instant(moment, timestamp_of_date(date))
 
 
 @LIBRARY.scalar("timestamptz_date", momentary=True)
-def date_of_instant(moment: Moment, timestamptz: int) -> int:
+def date_of_instant(moment: StatementContext, timestamptz: int) -> int:
     return date_of_timestamp(shown(moment, timestamptz))
 
 
@@ -221,12 +221,12 @@ def time_of_timestamp(timestamp: int) -> int | None:
 
 
 @LIBRARY.scalar("timestamptz_time", momentary=True)
-def time_of_instant(moment: Moment, timestamptz: int) -> int | None:
+def time_of_instant(moment: StatementContext, timestamptz: int) -> int | None:
     return time_of_timestamp(shown(moment, timestamptz))
 
 
 @LIBRARY.scalar("timestamptz_timetz", momentary=True)
-def timetz_of_instant(moment: Moment, timestamptz: int) -> bytes | None:
+def timetz_of_instant(moment: StatementContext, timestamptz: int) -> bytes | None:
     if timestamptz in (LATE, EARLY):
         return None
     east = session_zone(moment.settings).offset_at(timestamptz)
@@ -234,7 +234,7 @@ def timetz_of_instant(moment: Moment, timestamptz: int) -> bytes | None:
 
 
 @LIBRARY.scalar("time_timetz", momentary=True)
-def timetz_of_time(moment: Moment, time: int) -> bytes:
+def timetz_of_time(moment: StatementContext, time: int) -> bytes:
     """In the session's zone, as its clocks go today."""
     today = to_local(moment, moment.transaction_us) // DAY_US
     return pack_timetz(time, session_zone(moment.settings).offset_of(today * DAY_US + time))
@@ -265,7 +265,7 @@ LIBRARY.add("timetzdate_pl(timetz,date)", Scalar(lambda timetz, date: date_plus_
 
 
 @LIBRARY.scalar("timestamptz(date,time)", momentary=True)
-def instant_of_date_and_time(moment: Moment, date: int, time: int) -> int:
+def instant_of_date_and_time(moment: StatementContext, date: int, time: int) -> int:
     return to_instant(moment, date_plus_time(date, time))
 
 
@@ -290,7 +290,7 @@ def timetz_scale(timetz: bytes, typmod: int) -> bytes:
 
 
 @LIBRARY.scalar("clock_timestamp", momentary=True, constant=False)
-def clock_timestamp(moment: Moment) -> int:
+def clock_timestamp(moment: StatementContext) -> int:
     """Later each time; the time of the statement where there is no clock."""
     return moment.clock() if moment.clock is not None else moment.statement_us
 

@@ -11,7 +11,7 @@ import hmac
 import re
 import secrets
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError, unsupported
 from query.functions.library import Library
 
@@ -79,7 +79,7 @@ def gen_salt(algorithm: str, cost: int = 0) -> str:
 
 
 @LIBRARY.scalar("pgcrypto_crypt", momentary=True)
-def crypt(moment: Moment, password: str, setting: str) -> str:
+def crypt(moment: StatementContext, password: str, setting: str) -> str:
     """Hash a password with the salt and cost at the start of `setting`, which may be a whole hash."""
     import bcrypt
 

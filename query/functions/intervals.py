@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import isfinite
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError, unsupported
 from query.functions.dates import OPERATORS, order, timestamp_of_date
 from query.functions.library import Aggregate, Library, Scalar
@@ -244,12 +244,12 @@ def _overlap_of(type_: str, first: bool, second: bool) -> Scalar:
     plus = LIBRARY.known[f"{type_}_pl_interval"]
     assert isinstance(plus, Scalar), "all of them are in Python"
 
-    def end(moment: Moment, start: Value, length: Value) -> Value:
+    def end(moment: StatementContext, start: Value, length: Value) -> Value:
         if start is None or length is None:
             return None
         return plus.call(moment, start, length) if plus.momentary else plus.call(start, length)
 
-    def call(moment: Moment, a: Value, a_end: Value, b: Value, b_end: Value) -> int | None:
+    def call(moment: StatementContext, a: Value, a_end: Value, b: Value, b_end: Value) -> int | None:
         return overlap(a, end(moment, a, a_end) if first else a_end, b, end(moment, b, b_end) if second else b_end)
 
     return Scalar(call, strict=False, momentary=True)

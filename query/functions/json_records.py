@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from query import types
-from query.context.settings import Moment, Settings
+from query.context.settings import Settings, StatementContext
 from query.errors import SqlError
 from query.functions.json_access import elements, kind, members, text_of_json
 from query.functions.library import Library, Rows
@@ -52,12 +52,12 @@ def _row(text: str, columns: Sequence[Column], settings: Settings) -> tuple[Valu
     return tuple(_value(found_members.get(column), type_, typmod, settings) for column, type_, typmod in columns)
 
 
-def _record(moment: Moment, columns: Sequence[Column], text: str | None) -> Iterator[tuple[Value, ...]]:
+def _record(moment: StatementContext, columns: Sequence[Column], text: str | None) -> Iterator[tuple[Value, ...]]:
     yield _row("{}" if text is None else text, columns, moment.settings)
 
 
 def _recordset(name: str) -> Callable[..., Iterator[tuple[Value, ...]]]:
-    def rows(moment: Moment, columns: Sequence[Column], text: str) -> Iterator[tuple[Value, ...]]:
+    def rows(moment: StatementContext, columns: Sequence[Column], text: str) -> Iterator[tuple[Value, ...]]:
         if kind(text) != "array":
             found = "an object" if kind(text) == "object" else "a scalar"
             raise SqlError("22023", f"cannot call {name} on {found}")

@@ -44,7 +44,7 @@ class Scalar:
 
     call: Callable[..., Value]
     strict: bool = True  # it is not called with a NULL, and the answer is NULL
-    momentary: bool = False  # its first argument is the `Moment`
+    momentary: bool = False  # its first argument is the `StatementContext`
     typed: bool = False  # the next is the types of the arguments, as a tuple: for `format("any")`, arrays
     constant: bool = True  # equal arguments give equal answers within a statement; not `random()`
 
@@ -67,7 +67,7 @@ class Aggregate:
     make: Callable[..., Accumulator] | None = None
     text: str = ""
     strict: bool = True  # rows with a NULL argument are passed over
-    momentary: bool = False  # `make` is given the `Moment`, first
+    momentary: bool = False  # `make` is given the `StatementContext`, first
     typed: bool = False  # and the types of the arguments: make((TEXT, TEXT))
     parts: tuple[str, ...] = ()  # several of SQLite's own, for plain arguments, whose answers `finish` puts together
     finish: Scalar | None = None

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from query import types
 from query.context import interrupts
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
 from query.functions.texts import RESULT_CHARACTERS_MAX, too_long
@@ -36,7 +36,7 @@ def quote_nullable(text: str | None) -> str:
     return "NULL" if text is None else quote_literal(text)
 
 
-def written(moment: Moment, type_: int, value: Value) -> str:
+def written(moment: StatementContext, type_: int, value: Value) -> str:
     """What a client would be shown."""
     return (
         value
@@ -45,25 +45,27 @@ def written(moment: Moment, type_: int, value: Value) -> str:
     )
 
 
-def cast_to_text(moment: Moment, type_: int, value: Value) -> str:
+def cast_to_text(moment: StatementContext, type_: int, value: Value) -> str:
     """The same but for truth values, which a cast spells out."""
     return ("true" if value else "false") if type_ == types.BOOL else written(moment, type_, value)
 
 
 @LIBRARY.scalar("quote_literal(anyelement)", momentary=True, typed=True)
 @LIBRARY.scalar("quote_nullable(anyelement)", momentary=True, typed=True, strict=False)
-def quote_any(moment: Moment, kinds: Sequence[int], value: Value) -> str:
+def quote_any(moment: StatementContext, kinds: Sequence[int], value: Value) -> str:
     return quote_nullable(None if value is None else cast_to_text(moment, kinds[0], value))
 
 
 @LIBRARY.scalar("text_concat", momentary=True, typed=True, strict=False)
-def concat(moment: Moment, kinds: Sequence[int], *values: Value) -> str:
+def concat(moment: StatementContext, kinds: Sequence[int], *values: Value) -> str:
     """All values that are not NULL, one behind the other."""
     return "".join(written(moment, kind, value) for kind, value in zip(kinds, values, strict=True) if value is not None)
 
 
 @LIBRARY.scalar("text_concat_ws", momentary=True, typed=True, strict=False)
-def concat_with_separator(moment: Moment, kinds: Sequence[int], separator: str | None, *values: Value) -> str | None:
+def concat_with_separator(
+    moment: StatementContext, kinds: Sequence[int], separator: str | None, *values: Value
+) -> str | None:
     if separator is None:
         return None
     shown = (written(moment, kind, value) for kind, value in zip(kinds[1:], values, strict=True) if value is not None)
@@ -71,7 +73,7 @@ def concat_with_separator(moment: Moment, kinds: Sequence[int], separator: str |
 
 
 @LIBRARY.scalar("textanycat(text,anynonarray)", "anytextcat(anynonarray,text)", momentary=True, typed=True)
-def any_text_concat(moment: Moment, kinds: Sequence[int], first: Value, second: Value) -> str:
+def any_text_concat(moment: StatementContext, kinds: Sequence[int], first: Value, second: Value) -> str:
     """What `||` does where one side is a text and the other is not."""
     return cast_to_text(moment, kinds[0], first) + cast_to_text(moment, kinds[1], second)
 
@@ -88,7 +90,7 @@ _SPECIFIER = re.compile(r"%(?:(\d+)\$)?(-*)(?:(\d+)|\*(?:(\d+)\$)?()|)([\s\S])?"
 class _Formatted:
     """The arguments of one `format()` call, consumed in order or by explicit position."""
 
-    def __init__(self, moment: Moment, kinds: Sequence[int], values: Sequence[Value]) -> None:
+    def __init__(self, moment: StatementContext, kinds: Sequence[int], values: Sequence[Value]) -> None:
         self.moment = moment
         self.kinds = kinds
         self.values = values
@@ -142,7 +144,7 @@ def _pieces(template: str, arguments: _Formatted) -> Iterator[str]:
 
 
 @LIBRARY.scalar("text_format", "text_format_nv", momentary=True, typed=True, strict=False)
-def format_text(moment: Moment, kinds: Sequence[int], template: str | None, *values: Value) -> str | None:
+def format_text(moment: StatementContext, kinds: Sequence[int], template: str | None, *values: Value) -> str | None:
     """A text with values in the places of %s, %I (as a name) and %L (as a string)."""
     if template is None:
         return None

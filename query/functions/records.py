@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
 from query.types import RECORD, REGTYPE, TEXT, VARCHAR, Value
@@ -36,7 +36,9 @@ def field_with_blanks(record: bytes, place: int) -> Value:
     return unpack(record)[1][place]
 
 
-def _unnest(moment: Moment, columns: Sequence[tuple[str, int, int]], array: bytes) -> Iterator[tuple[Value, ...]]:
+def _unnest(
+    moment: StatementContext, columns: Sequence[tuple[str, int, int]], array: bytes
+) -> Iterator[tuple[Value, ...]]:
     """Expand an array of records into rows with the columns of `unnest(…) AS t (a int, b text)`."""
     for record in array_form.unpack(array)[1]:
         if record is None:
@@ -51,7 +53,7 @@ def _unnest(moment: Moment, columns: Sequence[tuple[str, int, int]], array: byte
         yield tuple(whole if typmod < 0 else bare for (_, _, typmod), whole, bare in forms)
 
 
-def _check_fields(moment: Moment, returned: Sequence[int], expected: Sequence[int]) -> None:
+def _check_fields(moment: StatementContext, returned: Sequence[int], expected: Sequence[int]) -> None:
     what = "function return row and query-specified return row do not match"
     if len(returned) != len(expected):
         count = f"{len(returned)} attribute{'s' * (len(returned) != 1)}"

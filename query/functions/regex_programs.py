@@ -39,7 +39,7 @@ CATEGORY = re.compile(r"\\p\{\w+\}")
 CLASS = re.compile(r"\\p\{[^]]*\]")
 
 
-class Manner(NamedTuple):
+class CompileOptions(NamedTuple):
     captures: bool
     is_longest: bool
     ignores_case: bool
@@ -55,7 +55,7 @@ class Program:
 
     def __init__(self, translated: Translated, *, captures: bool, is_longest: bool) -> None:
         self._pattern = translated.pattern
-        self._manner = Manner(captures, is_longest, translated.ignores_case)
+        self._manner = CompileOptions(captures, is_longest, translated.ignores_case)
         self._spans = range(translated.groups + 1 if captures else 1)
         states, classes = _written_out(translated.whole)
         # What is literal, or repeated no times, has no parts, and is read all the same.
@@ -106,7 +106,7 @@ def _of_ascii(category: str) -> str:
 
 
 @lru_cache(LARGE_PROGRAMS_MAX)
-def _large(pattern: str, manner: Manner) -> Any:
+def _large(pattern: str, manner: CompileOptions) -> Any:
     interrupts.give_way()
     try:
         return _compiled(pattern, manner, LARGE_BYTES_MAX)
@@ -114,7 +114,7 @@ def _large(pattern: str, manner: Manner) -> Any:
         re2.purge()  # it would keep 128 of them
 
 
-def _compiled(pattern: str, manner: Manner, memory_bytes: int = MEMORY_BYTES_MAX) -> Any:
+def _compiled(pattern: str, manner: CompileOptions, memory_bytes: int = MEMORY_BYTES_MAX) -> Any:
     options = re2.Options()
     options.log_errors = False
     options.never_capture = not manner.captures

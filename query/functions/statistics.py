@@ -28,7 +28,7 @@ SPREADS = {
 }
 
 
-class ExactSpread:
+class ExactVariance:
     """Variance or standard deviation of integers or numerics, computed from exact sums."""
 
     def __init__(self, is_root: bool, is_sample: bool) -> None:
@@ -56,7 +56,7 @@ class ExactSpread:
         return printed(root(variance, scale_of(variance)) if self.is_root else variance)
 
 
-class FloatSpread:
+class FloatVariance:
     """Variance or standard deviation of floats, computed in one pass."""
 
     def __init__(self, is_root: bool, is_sample: bool) -> None:
@@ -91,7 +91,7 @@ MODERATE = 1e150
 """The squares of smaller numbers can be summed for long."""
 
 
-class FloatAverage(FloatSpread):
+class FloatAverage(FloatVariance):
     """`avg` of floats. Like PostgreSQL's, it fails if the variance overflows."""
 
     def __init__(self) -> None:
@@ -113,15 +113,17 @@ LIBRARY.add("avg(float8)", Aggregate(FloatAverage))
 LIBRARY.add("avg(float4)", Aggregate(FloatAverage))
 
 
-def _spread(kind: type[ExactSpread] | type[FloatSpread], is_root: bool, is_sample: bool) -> Callable[[], Accumulator]:
+def _spread(
+    kind: type[ExactVariance] | type[FloatVariance], is_root: bool, is_sample: bool
+) -> Callable[[], Accumulator]:
     return lambda: kind(is_root, is_sample)
 
 
 for _name, _how in SPREADS.items():
     for _type in ("int2", "int4", "int8", "numeric"):
-        LIBRARY.add(f"{_name}({_type})", Aggregate(_spread(ExactSpread, *_how)))
+        LIBRARY.add(f"{_name}({_type})", Aggregate(_spread(ExactVariance, *_how)))
     for _type in ("float4", "float8"):
-        LIBRARY.add(f"{_name}({_type})", Aggregate(_spread(FloatSpread, *_how)))
+        LIBRARY.add(f"{_name}({_type})", Aggregate(_spread(FloatVariance, *_how)))
 
 
 class Pairs:

@@ -13,7 +13,7 @@ from functools import lru_cache, partial
 
 from query.context import interrupts
 from query.context.parameter_values import parameters
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError, unsupported
 from query.functions.library import Library, Scalar
 from query.values.array_form import listed
@@ -117,13 +117,13 @@ def word_similarity(first: str, second: str, *, is_strict: bool = False) -> floa
     return _single(best)
 
 
-def _threshold(moment: Moment, measure: str) -> float:
+def _threshold(moment: StatementContext, measure: str) -> float:
     name = f"pg_trgm.{measure}_threshold"
     return float((moment.session and moment.session.parameter(name)) or parameters()[name].default)
 
 
 def _add_measure(name: str, measure: Measure) -> None:
-    def is_similar(moment: Moment, first: str, second: str) -> int:
+    def is_similar(moment: StatementContext, first: str, second: str) -> int:
         return int(measure(first, second) >= _threshold(moment, name))
 
     def distance(first: str, second: str) -> float:
@@ -142,12 +142,12 @@ _add_measure("strict_word_similarity", partial(word_similarity, is_strict=True))
 
 
 @LIBRARY.scalar("trgm_show_limit", momentary=True)
-def show_limit(moment: Moment) -> float:
+def show_limit(moment: StatementContext) -> float:
     return _single(_threshold(moment, "similarity"))
 
 
 @LIBRARY.scalar("trgm_set_limit", momentary=True, constant=False)
-def set_limit(moment: Moment, limit: float | str) -> float:
+def set_limit(moment: StatementContext, limit: float | str) -> float:
     if moment.session is None:
         raise unsupported("set_limit() outside of a session")
     moment.session.set_parameter("pg_trgm.similarity_threshold", f"{float(limit):.6g}", local=False)

@@ -1,5 +1,5 @@
 """Cluster-wide SQL locks. The leader's SQL process is the lock manager, and the other nodes are its clients.
 
-The lock table is in `query.execution.locks`, and `daemon/sql/lock_tunnels.py` carries the messages. See
+The lock table is in `query.execution.concurrency.locks`, and `daemon/sql/lock_tunnels.py` carries the messages. See
 docs/design/sql.md.
 """

@@ -8,8 +8,8 @@ from itertools import islice
 
 from mesh.dataclass import dataclass
 from mesh.versioned import Codec, Limits
-from query.execution.locks import FEW_ROWS, UPDATE, Keys
-from query.execution.row_numbers import PAGE, RowNumbers
+from query.execution.concurrency.locks import FEW_ROWS, UPDATE, Keys
+from query.execution.concurrency.row_numbers import PAGE, RowNumbers
 
 LOCKS = Codec(Limits(total_bytes_max=256 * 1024))
 
@@ -111,7 +111,7 @@ class LetGo:
 @LOCKS.message("locks.wants-permit")
 @dataclass(frozen=True, slots=True)
 class WantsPermit:
-    """Requests or returns a cached insert lock (`query.locking.permits`)."""
+    """Requests or returns a cached insert lock (`query.locking.insert_locks`)."""
 
     scope: tuple[int, ...]
     wants: bool

@@ -10,11 +10,11 @@ from functools import partial
 from mesh.errors import ProtocolError, UpgradeNeeded
 from query.access import Access
 from query.channel.messages import AboutLocks, AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
-from query.execution.locks import RowLocks
+from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.messages import Reply, ToManager
 from query.locking.advisory.node import AdvisoryNode, Link
-from query.locking.asking import KeeperElsewhere
-from query.locking.keeper import HOLDERS_MAX, Keeper
+from query.locking.client import LockClient
+from query.locking.manager import HOLDERS_MAX, LockManager
 from query.locking.messages import LOCKS, FromKeeper, Granted, Permitted, Tenure, ToKeeper, WantsPermit
 
 logger = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class TunnelEnds:
     def __init__(self, locks: RowLocks, access: Access, say: Callable[[Passed | Closed], None]) -> None:
         self._locks, self._access, self._say = locks, access, say
         self._to_keeper = 0
-        self._keepers: dict[int, Keeper] = {}
+        self._keepers: dict[int, LockManager] = {}
         self._advisory = locks.advisory = AdvisoryNode(locks, access)
         locks.remote_holders = lambda: (each for keeper in self._keepers.values() for each in keeper.holders.values())
         self.heard = 0
@@ -58,7 +58,7 @@ class TunnelEnds:
                 if locks.keeper is not None:
                     locks.keeper.end()
                 self._to_keeper = tunnel
-                locks.go_by(KeeperElsewhere(locks, partial(self._pass, tunnel)) if tunnel else None)
+                locks.go_by(LockClient(locks, partial(self._pass, tunnel)) if tunnel else None)
                 if is_leader:
                     self._advisory.lead()
                 elif locks.keeper is not None:
@@ -105,7 +105,7 @@ class TunnelEnds:
         if not isinstance(said, ToKeeper | ToManager):
             raise ProtocolError("unexpected reply sent to the lock manager")
         if tunnel not in self._keepers:
-            self._keepers[tunnel] = Keeper(self._locks, self._access, partial(self._pass, tunnel))
+            self._keepers[tunnel] = LockManager(self._locks, self._access, partial(self._pass, tunnel))
             if self._locks.tenure is not None:
                 self._pass(tunnel, Tenure(self._locks.tenure))
         self.heard += 1

@@ -32,7 +32,7 @@ Timing = tuple[bool, bool, bool]
 """Whether a constraint is deferrable, is deferred at first, and is not valid yet."""
 
 
-class _Said:
+class _ColumnClauses:
     """The clauses of a column definition that have been parsed so far."""
 
     def __init__(self, name: str) -> None:
@@ -82,7 +82,7 @@ class TableParts(Changes):
         at = self.next.at
         name = self.name()
         type_ = self.type_name()
-        said = _Said(name)
+        said = _ColumnClauses(name)
         while self._property(said):
             pass
         told = {"default": said.default, "identity": said.identity, "generation expression": said.generated}
@@ -101,7 +101,7 @@ class TableParts(Changes):
             tuple(said.constraints),
         )
 
-    def _property(self, said: _Said) -> bool:
+    def _property(self, said: _ColumnClauses) -> bool:
         """Read what is said next of a column; False: that was all."""
         at = self.next.at
         constraint = self.name() if self.take("constraint") else ""
@@ -129,7 +129,7 @@ class TableParts(Changes):
             return False
         return True
 
-    def _generated(self, said: _Said, at: int) -> None:
+    def _generated(self, said: _ColumnClauses, at: int) -> None:
         always = not self.take("by", "default")
         if always:
             self.expect("always")

@@ -23,14 +23,14 @@ from query.pgwire.client_protocol import (
     Event,
     Failed,
     Ready,
+    ServerNotice,
     TextRows,
-    Told,
 )
 from query.pgwire.scram import NONCE_BYTES
 
 RECEIVE_BYTES = 64 * 1024
 
-Piece = Columns | TextRows | Done | Told | CopiedRow
+Piece = Columns | TextRows | Done | ServerNotice | CopiedRow
 
 
 class PgClient:
@@ -93,7 +93,7 @@ class PgClient:
         await self.finish()
         await self._ask(requests.query(text))
         event = await self._next_event()
-        while isinstance(event, Told):
+        while isinstance(event, ServerNotice):
             event = await self._next_event()
         if isinstance(event, CopyBegins) and event.into:
             await self._send(requests.copy_data(payload) + requests.COPY_DONE)

@@ -13,7 +13,7 @@ from struct import Struct, unpack_from
 from struct import error as struct_error
 
 from mesh.dataclass import dataclass
-from query.backend import Notice, Standing
+from query.backend import Notice, TransactionStatus
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.framing import MessageReader, broken
@@ -56,7 +56,7 @@ class Failed:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ServerNotice:
     notice: Notice
 
 
@@ -64,7 +64,7 @@ class Told:
 class Ready:
     """The server has answered all requests (ReadyForQuery)."""
 
-    standing: Standing
+    standing: TransactionStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class CopiedRow:
     payload: bytes
 
 
-Event = Columns | TextRows | Done | Failed | Told | Ready | CopyBegins | CopiedRow
+Event = Columns | TextRows | Done | Failed | ServerNotice | Ready | CopyBegins | CopiedRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,10 +253,10 @@ def _failed(_: ClientProtocol, body: bytes) -> Failed:
     return Failed(error)
 
 
-def _told(_: ClientProtocol, body: bytes) -> Told:
+def _told(_: ClientProtocol, body: bytes) -> ServerNotice:
     fields = _fields(body)
     severity, sqlstate, text, detail, hint = (fields.get(letter, "") for letter in "SCMDH")
-    return Told(Notice(severity, sqlstate, text, detail, hint, int(fields.get("P", 0))))
+    return ServerNotice(Notice(severity, sqlstate, text, detail, hint, int(fields.get("P", 0))))
 
 
 def _pass_over(_: ClientProtocol, body: bytes) -> None:
@@ -273,7 +273,7 @@ _READERS: dict[int, Callable[[ClientProtocol, bytes], Event | None]] = {
     ord("s"): lambda protocol, body: Done("", has_more=True),
     ord("E"): _failed,
     ord("N"): _told,
-    ord("Z"): lambda protocol, body: Ready(Standing(body.decode())),
+    ord("Z"): lambda protocol, body: Ready(TransactionStatus(body.decode())),
     ord("G"): lambda protocol, body: CopyBegins(into=True),
     ord("H"): lambda protocol, body: CopyBegins(into=False),
     ord("d"): lambda protocol, body: CopiedRow(body),

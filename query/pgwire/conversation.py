@@ -15,18 +15,18 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from mesh.errors import FreecloudError
-from query.backend import Session, Standing
+from query.backend import Session, TransactionStatus
 from query.errors import SqlError, aborted, told_of, unsupported
 from query.limits import Limit
 from query.pgwire import messages, replies, requests, statements
-from query.pgwire.client_line import ClientGone, Line, TooQuiet
+from query.pgwire.fast_path import RequestPattern, WireFastPath
 from query.pgwire.framing import FatalError
-from query.pgwire.limits import Streaming, WireLimits
+from query.pgwire.limits import StreamingTimeout, WireLimits
 from query.pgwire.portals import Portals
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.row_codecs import RowsWriter
-from query.pgwire.shortcut import Series, Shortcut
-from query.pgwire.statements import NOTHING, KnownWays, Portal, Statements, bind, executed_simply, no_portal, portal_of
+from query.pgwire.statements import NOTHING, CodecCache, Portal, Statements, bind, executed_simply, no_portal, portal_of
+from query.pgwire.transport import ClientGone, ClientIdleTimeout, ClientTransport
 from query.prepared import CopyIn, CopyOut, Execution, Prepared
 from query.types import Value
 
@@ -49,7 +49,7 @@ class Conversation:
     """The message loop of one connection, from the first ReadyForQuery until it closes."""
 
     def __init__(
-        self, protocol: ServerProtocol, session: Session, line: Line, limits: WireLimits, known: KnownWays
+        self, protocol: ServerProtocol, session: Session, line: ClientTransport, limits: WireLimits, known: CodecCache
     ) -> None:
         self._protocol = protocol
         self._session = session
@@ -62,7 +62,7 @@ class Conversation:
         self.statements = Statements(session, known)
         self.portals = Portals(session)
         self.tracer: StatementTracer | None = None
-        self._shortcut = Shortcut(
+        self._shortcut = WireFastPath(
             session, self.statements.known, self.portals, self.portals.close_all, protocol.executed
         )
 
@@ -120,16 +120,16 @@ class Conversation:
             self._fail(told_of(error))
         return True
 
-    async def _receive(self, seconds: float = inf) -> tuple[Series, list[Value]] | None:
+    async def _receive(self, seconds: float = inf) -> tuple[RequestPattern, list[Value]] | None:
         """What comes next is read by `next_message`, if it was no whole series: those are returned."""
         if self._protocol.urgent:
             await self._send()
-        is_over = self._protocol.is_at_rest and self._session.standing is not Standing.FAILED
+        is_over = self._protocol.is_at_rest and self._session.standing is not TransactionStatus.FAILED
         is_over = is_over and self.portals.are_over
         try:
             piece = await self._line.receive(seconds, self._shortcut.answer if is_over else None)
-        except TooQuiet:
-            is_idle = self._session.standing is Standing.IDLE
+        except ClientIdleTimeout:
+            is_idle = self._session.standing is TransactionStatus.IDLE
             code, what = ("57P05", "session") if is_idle else ("25P03", "in-transaction")
             hint = Limit.IDLE_SNAPSHOT.hint if not is_idle and seconds == self._limits.idle_snapshot_s else ""
             raise FatalError(code, f"terminating connection due to idle-{what} timeout", hint=hint) from None
@@ -156,7 +156,7 @@ class Conversation:
     def _ready(self) -> None:
         session = self._session
         self._tell_reports()
-        if session.standing is Standing.IDLE and self.portals:
+        if session.standing is TransactionStatus.IDLE and self.portals:
             self.portals.close_all()
         self._say(replies.READY[session.standing])
         self._protocol.urgent = True
@@ -238,20 +238,20 @@ class Conversation:
         await self._give_rows(execution, ways.write, 0)
         return execution.tag
 
-    def _end_of_statement(self, before: Standing, tag: str) -> None:
+    def _end_of_statement(self, before: TransactionStatus, tag: str) -> None:
         self._protocol.executed[0] += 1
         self._tell_notices()
         self._held = replies.command_complete(tag)
         if tag.startswith("SELECT"):  # it can't be refused any more
             self._release()
-        if before is not Standing.IDLE and self._session.standing is Standing.IDLE:
+        if before is not TransactionStatus.IDLE and self._session.standing is TransactionStatus.IDLE:
             self.portals.close_all()  # they end with their transaction
 
     # --- rows ---------------------------------------------------------------------------------------------------------
 
     async def _give_rows(self, execution: Execution, write: RowsWriter | None, limit: int) -> tuple[int, bool]:
         """Send rows, at most so many (0: all); returns how many there were, and whether there are no more."""
-        given, wanted, streaming = 0, ROWS_FIRST, Streaming(self._session.statement_s_max)
+        given, wanted, streaming = 0, ROWS_FIRST, StreamingTimeout(self._session.statement_s_max)
         while True:
             asked = min(wanted, limit - given) if limit else wanted
             try:
@@ -285,7 +285,7 @@ class Conversation:
 
     async def _copy_out(self, copy: CopyOut) -> None:
         self._say(replies.copy_response(b"H", copy.columns, copy.binary))
-        streaming = Streaming(self._session.statement_s_max)
+        streaming = StreamingTimeout(self._session.statement_s_max)
         while rows := await copy.read():
             streaming.check()
             self._say(replies.copy_rows(rows))
@@ -333,7 +333,7 @@ class Conversation:
     ) -> Awaitable[None] | None:
         name, portals, session = message.portal, self.portals, self._session
         statement = self.statements.find(message.statement)
-        if session.standing is Standing.FAILED and not session.may_end(statement.prepared):
+        if session.standing is TransactionStatus.FAILED and not session.may_end(statement.prepared):
             raise aborted()
         if not is_renewed and session.is_old(statement.prepared):
             return self._bind_anew(message, statement.prepared)
@@ -355,7 +355,7 @@ class Conversation:
             return self._run_portal("", portal, 0)
         return None
 
-    async def _answer_series(self, series: Series, parameters: Sequence[Value]) -> None:
+    async def _answer_series(self, series: RequestPattern, parameters: Sequence[Value]) -> None:
         """Bind, Describe, Execute and Sync, which came together."""
         self._protocol.take_series()
         if self._session.is_old(series.statement.prepared):
@@ -383,7 +383,7 @@ class Conversation:
         session, portal = self._session, self.portals.find(message.portal)
         if portal is None and (cursor := session.cursors.get(message.portal)) is not None:
             portal = portal_of(message.portal, cursor, self._known, session.settings)
-        if session.standing is Standing.FAILED and (portal is None or portal.execution is not None):
+        if session.standing is TransactionStatus.FAILED and (portal is None or portal.execution is not None):
             raise aborted()
         if portal is None:
             raise no_portal(message.portal)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from query.backend import Session
 from query.limits import Limit
 from query.pgwire.framing import FatalError
-from query.pgwire.line import SocketLine
 from query.pgwire.protocol import ServerProtocol
+from query.pgwire.socket_transport import SocketTransport
 
 
 class IdleWatch:
     """One connection's idle-in-transaction timeout. It counts from the first idle poll, so it never fires early."""
 
-    def __init__(self, protocol: ServerProtocol, line: SocketLine, session: Session) -> None:
+    def __init__(self, protocol: ServerProtocol, line: SocketTransport, session: Session) -> None:
         self._protocol = protocol
         self._line = line
         self._session = session

@@ -51,7 +51,7 @@ class WireLimits:
 DEFAULT_LIMITS = WireLimits()
 
 
-class Streaming:
+class StreamingTimeout:
     """Enforces `statement_timeout` across all batches of a streamed result.
 
     Args:

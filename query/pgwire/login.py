@@ -10,11 +10,11 @@ from typing import Protocol
 
 from mesh.dataclass import dataclass
 from query.pgwire import messages, replies
-from query.pgwire.client_line import Line
 from query.pgwire.framing import broken
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.replies import text
 from query.pgwire.scram import ScramServer, read_verifier, stand_in
+from query.pgwire.transport import ClientTransport
 
 NOBODYS = str(stand_in("", b""))
 """Is read in place of a verifier that is not there, which then takes as long."""
@@ -50,7 +50,7 @@ class Secrets:
 
 async def prove(
     protocol: ServerProtocol,
-    line: Line,
+    line: ClientTransport,
     user: str,
     verifier: str,
     secrets: Secrets,
@@ -80,7 +80,7 @@ async def prove(
     protocol.say(replies.authentication(12, exchange.last(last)))
 
 
-async def _ask(protocol: ServerProtocol, line: Line, question: bytes) -> bytes:
+async def _ask(protocol: ServerProtocol, line: ClientTransport, question: bytes) -> bytes:
     protocol.say(question)
     await line.send(protocol.take_output())
     while (answer := protocol.next_message()) is None:

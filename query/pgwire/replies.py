@@ -10,7 +10,7 @@ from struct import Struct
 
 from mesh.errors import ConflictError, DamagedError, DeadlineError, DiskError, FreecloudError, Kind, OutcomeUnknown
 from query import types
-from query.backend import Notice, Standing
+from query.backend import Notice, TransactionStatus
 from query.errors import SqlError
 from query.prepared import ResultColumn
 
@@ -26,7 +26,7 @@ EMPTY_QUERY = b"I\0\0\0\4"
 PORTAL_SUSPENDED = b"s\0\0\0\4"
 COPY_DONE = b"c\0\0\0\4"
 AUTHENTICATION_OK = b"R\0\0\0\x08\0\0\0\0"
-READY = {standing: b"Z\0\0\0\5" + standing.value.encode() for standing in Standing}
+READY = {standing: b"Z\0\0\0\5" + standing.value.encode() for standing in TransactionStatus}
 
 SIZES = {
     types.BOOL: 1,

@@ -27,17 +27,17 @@ from query.backend import Session
 from query.channel.statement_counts import private_counter
 from query.limits import Limit
 from query.pgwire import replies
-from query.pgwire.client_line import ClientGone, Line, Stalled
 from query.pgwire.conversation import Conversation
 from query.pgwire.framing import FatalError
 from query.pgwire.idleness import IdleWatch
 from query.pgwire.limits import DEFAULT_LIMITS, WireLimits
-from query.pgwire.line import LAST_WORD_S, SocketLine
 from query.pgwire.login import Accounts, Secrets, prove
+from query.pgwire.login_limits import LoginLimiter
 from query.pgwire.protocol import CancelRequest, ServerProtocol, SslRequest, Startup
 from query.pgwire.scram import NONCE_BYTES, WRONG_PASSWORD
-from query.pgwire.statements import KnownWays
-from query.pgwire.strangers import Strangers
+from query.pgwire.socket_transport import LAST_WORD_S, SocketTransport
+from query.pgwire.statements import CodecCache
+from query.pgwire.transport import ClientGone, ClientTransport, Stalled
 
 if TYPE_CHECKING:
     from query.channel.spans import SpanQueue
@@ -62,7 +62,7 @@ class RelayedSession(ABC):
         """Log in to that server, and return the session's process id there."""
 
     @abstractmethod
-    async def run(self, protocol: ServerProtocol, line: Line, key: bytes) -> None:
+    async def run(self, protocol: ServerProtocol, line: ClientTransport, key: bytes) -> None:
         """Finish the client's login with this cancel key, and forward both ways. Raises the reason for the end."""
 
     @abstractmethod
@@ -131,11 +131,11 @@ class PgServer:
         self._left_at = -inf  # the last turn that was given
         self._met: Counter[str] = Counter()
         self._watches: set[IdleWatch] = set()
-        self._strangers = Strangers(limits.connections_max, limits.wrong_passwords_max, self._met)
-        self._known = KnownWays()
+        self._strangers = LoginLimiter(limits.connections_max, limits.wrong_passwords_max, self._met)
+        self._known = CodecCache()
         self._databases: dict[Conversation, str] = {}
         self._spans: SpanQueue | None = None
-        self._lines: set[SocketLine] = set()
+        self._lines: set[SocketTransport] = set()
         self._accepted = self._refused_logins = self._wrong_passwords = 0
         self._accepting = trio.CancelScope()
         self._scope = trio.CancelScope()
@@ -227,7 +227,7 @@ class PgServer:
 
     async def _serve(self, stream: trio.SocketStream, nursery: trio.Nursery) -> None:
         try:
-            line = SocketLine(stream, self._limits.stalled_s)
+            line = SocketTransport(stream, self._limits.stalled_s)
         except OSError:  # the client is already gone
             stream.socket.close()
             return
@@ -249,7 +249,7 @@ class PgServer:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + LAST_WORD_S):
                 await line.close()
 
-    async def _converse(self, protocol: ServerProtocol, line: SocketLine, nursery: trio.Nursery) -> None:
+    async def _converse(self, protocol: ServerProtocol, line: SocketTransport, nursery: trio.Nursery) -> None:
         startup = None
         with self._strangers.staying(line.client.address, self._limits.login_s):
             startup = await self._log_in(protocol, line)
@@ -268,7 +268,7 @@ class PgServer:
         finally:
             self._entered -= 1
 
-    async def _relay(self, protocol: ServerProtocol, line: SocketLine, session: RelayedSession) -> None:
+    async def _relay(self, protocol: ServerProtocol, line: SocketTransport, session: RelayedSession) -> None:
         """Clients see the other server's process id, as `pg_backend_pid` and NOTIFY report it, but our cancel key."""
         key = None
         try:
@@ -281,7 +281,7 @@ class PgServer:
             await session.close()
 
     async def _serve_session(
-        self, protocol: ServerProtocol, line: SocketLine, session: Session, database: str, nursery: trio.Nursery
+        self, protocol: ServerProtocol, line: SocketTransport, session: Session, database: str, nursery: trio.Nursery
     ) -> None:
         number = session.process_number
         key = secrets.randbits(32)
@@ -314,7 +314,7 @@ class PgServer:
         if self._entered >= self._limits.connections_max:
             raise FatalError("53300", "sorry, too many clients already", hint=Limit.CONNECTIONS.hint)
 
-    async def _log_in(self, protocol: ServerProtocol, line: SocketLine) -> Startup | None:
+    async def _log_in(self, protocol: ServerProtocol, line: SocketTransport) -> Startup | None:
         """What a client wants that may log in; None: it wanted something else, which is done."""
         startup = await self._open(protocol, line)
         if startup is None:
@@ -331,7 +331,7 @@ class PgServer:
         protocol.begin_queries()
         return startup
 
-    async def _prove(self, protocol: ServerProtocol, line: SocketLine, user: str) -> None:
+    async def _prove(self, protocol: ServerProtocol, line: SocketTransport, user: str) -> None:
         verifier = await self._accounts.password_of(user)
         binding = self._tls.binding if self._tls is not None and line.client.is_encrypted else b""
         given = Secrets(self._server_salt, secrets.token_bytes(NONCE_BYTES), binding)
@@ -344,7 +344,7 @@ class PgServer:
                 self._wrong_passwords += 1
             raise
 
-    async def _open(self, protocol: ServerProtocol, line: SocketLine) -> Startup | None:
+    async def _open(self, protocol: ServerProtocol, line: SocketTransport) -> Startup | None:
         """What the client wants; None: it has asked to cancel something, and that was all."""
         while True:
             opening = protocol.next_opening()
@@ -363,7 +363,7 @@ class PgServer:
             else:
                 await line.send(b"N")
 
-    async def _end_in_vain(self, line: SocketLine, session: Session) -> None:
+    async def _end_in_vain(self, line: SocketTransport, session: Session) -> None:
         """The client has gone: what it has asked for may still be done, but not for long."""
         while True:
             with trio.move_on_after(GONE_S):

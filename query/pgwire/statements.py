@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Nothing:
+class EmptyStatement:
     """The empty statement, which returns neither rows nor a command tag."""
 
     text: str = ""
@@ -43,7 +43,7 @@ class Nothing:
     is_binary: bool = False
 
 
-NOTHING = Nothing()
+NOTHING = EmptyStatement()
 
 Formats = tuple[Sequence[int], Sequence[int]]
 """Of a statement's parameters, and of its result."""
@@ -62,7 +62,7 @@ PLAIN = frozenset(
 """Types whose values look the same to everybody who has set the same; of others it is not known."""
 
 
-class Ways:
+class StatementCodecs:
     """A statement's parameter decoders and row encoder, for one choice of text and binary formats."""
 
     __slots__ = ("columns", "description", "formats", "is_plain", "parameter_types", "readers", "settings", "write")
@@ -98,20 +98,20 @@ class Ways:
         return known is settings or (known == settings and (self.is_plain or known.objects is settings.objects))
 
 
-class KnownWays:
+class CodecCache:
     """A cache of statement codecs that all connections share, because clients repeat the same statements."""
 
     def __init__(self) -> None:
-        self._by_text: dict[tuple[str, Formats], Ways] = {}
+        self._by_text: dict[tuple[str, Formats], StatementCodecs] = {}
 
-    def unasked(self, prepared: Prepared, settings: Settings) -> Ways:
+    def unasked(self, prepared: Prepared, settings: Settings) -> StatementCodecs:
         """Those of a simple query, which says nothing of formats."""
         return self.find(prepared, BINARY_FORMATS if prepared.is_binary else TEXT_FORMATS, settings)
 
-    def find(self, prepared: Prepared, formats: Formats, settings: Settings) -> Ways:
+    def find(self, prepared: Prepared, formats: Formats, settings: Settings) -> StatementCodecs:
         """The ways of a statement in these formats; made if they are not known, or the catalog has changed."""
         if _names_objects(prepared):
-            return Ways(prepared, prepared.columns, formats, settings)
+            return StatementCodecs(prepared, prepared.columns, formats, settings)
         key, columns = (prepared.text, formats), prepared.columns
         ways = self._by_text.get(key)
         if (
@@ -120,7 +120,7 @@ class KnownWays:
             or (ways.columns is not columns and ways.columns != columns)
             or ways.parameter_types != prepared.parameter_types
         ):
-            ways = Ways(prepared, columns, formats, settings)
+            ways = StatementCodecs(prepared, columns, formats, settings)
             if len(prepared.text) <= KEPT_TEXT_MAX:
                 if len(self._by_text) >= KEPT_MAX:
                     self._by_text.clear()  # those that are used are back soon
@@ -139,15 +139,15 @@ class Statement:
 
     __slots__ = ("_known", "_settings", "_ways", "prepared", "source", "trace")
 
-    def __init__(self, prepared: Prepared, known: KnownWays) -> None:
+    def __init__(self, prepared: Prepared, known: CodecCache) -> None:
         self.prepared = prepared
         self.source: Parse | None = None  # None: PREPARE has made it
         self.trace: TraceContext | None = None  # of its first execution, if that is sampled and has not begun
         self._known = known
-        self._ways: Ways | None = None
+        self._ways: StatementCodecs | None = None
         self._settings: Settings | None = None  # that they are for
 
-    def ways(self, formats: Formats, settings: Settings) -> Ways:
+    def ways(self, formats: Formats, settings: Settings) -> StatementCodecs:
         """How its values are read and written in these formats."""
         ways = self._ways
         if (
@@ -169,7 +169,7 @@ class Statements:
         known: The codec cache that all connections share.
     """
 
-    def __init__(self, session: Session, known: KnownWays) -> None:
+    def __init__(self, session: Session, known: CodecCache) -> None:
         self._session = session
         self._known = known
         self._found: dict[str, Statement] = {}
@@ -216,7 +216,7 @@ class Portal:
 
     __slots__ = ("execution", "is_cursor", "is_done", "parameters", "prepared", "ways")
 
-    def __init__(self, prepared: Prepared, parameters: Sequence[Value], ways: Ways) -> None:
+    def __init__(self, prepared: Prepared, parameters: Sequence[Value], ways: StatementCodecs) -> None:
         self.prepared = prepared
         self.parameters = parameters
         self.ways = ways
@@ -234,9 +234,9 @@ def no_portal(name: str) -> SqlError:
     return SqlError("34000", f'portal "{name}" does not exist')
 
 
-def portal_of(name: str, cursor: Execution, known: KnownWays, settings: Settings) -> Portal:
+def portal_of(name: str, cursor: Execution, known: CodecCache, settings: Settings) -> Portal:
     """A cursor of SQL's, which clients can execute as if they had bound it."""
-    prepared = Nothing(name, (), cursor.columns)
+    prepared = EmptyStatement(name, (), cursor.columns)
     portal = Portal(prepared, (), Statement(prepared, known).ways(TEXT_FORMATS, settings))
     portal.execution = cursor
     return portal

@@ -32,7 +32,7 @@ class Operator:
 
 
 @dataclass(frozen=True, slots=True)
-class Declared:
+class OperatorCandidate:
     """A row of `pg_operator`, as a candidate for overload resolution."""
 
     takes: tuple[int, ...]
@@ -77,7 +77,7 @@ def _resolved(name: str, left: int | None, right: int, extension: str) -> Operat
     for fields in (*table("operators").lines(name), *added):
         if (fields[1] == "") == (left is None):
             takes = tuple(names[type_].oid for type_ in fields[1:3] if type_)
-            candidates.append(Declared(takes, fields))
+            candidates.append(OperatorCandidate(takes, fields))
     known = [type_ for type_ in given if type_ != UNKNOWN]
     # An unknown operand is first taken for what the other one is: `date = '2020-01-01'`.
     alike = (*known, *known) if len(known) < len(given) else given

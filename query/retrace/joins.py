@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 
 from query.bound.bound import Bound, ColumnOf, Derived, TableScan
+from query.retrace.join_problem import JoinProblem
 from query.retrace.orders import SortKey, hash_of, sort_order, table_order
 from query.retrace.paths import BUCKETS, Path
-from query.retrace.problem import Problem
 from query.retrace.values import Row, Values
 from query.values.keys import key_of
 
@@ -26,7 +26,7 @@ class Rows:
         columns: All columns that the query references.
     """
 
-    def __init__(self, problem: Problem, values: Values, columns: Sequence[ColumnOf]) -> None:
+    def __init__(self, problem: JoinProblem, values: Values, columns: Sequence[ColumnOf]) -> None:
         self._relations, self._values = problem.relations, values
         scans = (each for each in problem.relations.values() if isinstance(each, TableScan))
         self._tables = {scan.source: values.table(scan, columns) for scan in scans}

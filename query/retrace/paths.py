@@ -13,7 +13,7 @@ from mesh.dataclass import dataclass
 from query.bound.bound import Among, Bound, ComparedWithItems, Derived, IsWhat, Logic
 from query.emit.estimates import cost
 from query.emit.terms import comparison_of
-from query.retrace.problem import Clause, Sources, sides_of
+from query.retrace.join_problem import Clause, Sources, sides_of
 from query.retrace.sizes import CALL, PAGES, ROW, Sizes, whole
 
 RANDOM_PAGE, INDEX_ROW, INDEX_PAGES = 4.0, 0.005, 2

@@ -25,13 +25,13 @@ from query.bound.bound_parts import all_parts, rewritten, within
 from query.bound.plain_queries import pulled_up
 from query.catalog.catalog import Catalog
 from query.emit.estimates import computed_to_estimate, cost
-from query.emit.failing import has_query, may_fail
+from query.emit.fallibility import has_query, may_fail
 from query.emit.first_error import EXTREMES, windows_first, windows_of
 from query.emit.terms import terms_of
+from query.retrace.join_problem import CannotEmulate, JoinProblem
 from query.retrace.joins import Rows
 from query.retrace.orders import SortKey, table_order
 from query.retrace.paths import ALIKE, sort_cost
-from query.retrace.problem import Problem, Unknown
 from query.retrace.search import Search
 from query.retrace.sizes import CALL, ROW, Sizes
 from query.retrace.values import OF_A_GROUP, Row, Values, query_of
@@ -42,10 +42,10 @@ Given = list[list[list[Value]]]
 
 
 def selects_of(query: BoundQuery, catalog: Catalog) -> list[Select]:
-    """In the order in which they are executed. Raises `Unknown`."""
+    """In the order in which they are executed. Raises `CannotEmulate`."""
     query = pulled_up(query) or query
     if query.limit or query.offset or query.common:
-        raise Unknown
+        raise CannotEmulate
     match query.body:
         case BoundSelect(rows=None):
             return [Select(query, query.body, catalog)]
@@ -54,7 +54,7 @@ def selects_of(query: BoundQuery, catalog: Catalog) -> list[Select]:
             if operator == "intersect":
                 sides.sort(key=lambda side: sum(each.different_rows for each in side))
             return sides[0] + sides[1]
-    raise Unknown
+    raise CannotEmulate
 
 
 def _aggregates(values: Iterable[Bound]) -> list[Aggregated]:
@@ -71,7 +71,7 @@ class Select:
         self._having = sorted((each for each in having if each not in early or not body.group), key=cost)
         self._targets = (*body.targets, *(key.expression for key in query.order if not key.target), *body.distinct_on)
         self._calls = _aggregates((*self._targets, *having))
-        self._problem = Problem(replace(body, where=Logic("and", (body.where or Constant(BOOL, 1), *early))))
+        self._problem = JoinProblem(replace(body, where=Logic("and", (body.where or Constant(BOOL, 1), *early))))
         self._sizes = Sizes(self._problem, catalog)
         self.path = Search(self._sizes).best()
         self.different_rows = self._sizes.groups(body.targets, self.path.rows)
@@ -92,13 +92,13 @@ class Select:
         if within(targets, Windowed):
             windows = windows_of(self._body)
             if self._body.is_grouped or not windows or not all(each.partition or each.order for each in windows):
-                raise Unknown
+                raise CannotEmulate
             list(found)  # they are sorted first; from there on SQLite can be given the order
             values.whole(query_of(windows_first(self._body, values.catalog)))
             return
         if self._body.is_grouped:
             if not self._body.group and self._may_stop_early():
-                raise Unknown
+                raise CannotEmulate
             found = self._groups(found, rows, values)
             targets, having = rewritten((targets, having), self._of_a_group)
         failing = [each for each in targets if may_fail(each) or has_query(each)]
@@ -117,7 +117,7 @@ class Select:
     def _of_a_group(self, part: Any) -> Any:
         if isinstance(part, BoundQuery):
             if self._problem.sources(part):
-                raise Unknown
+                raise CannotEmulate
             return part
         known = (*self._calls, *self._body.group)
         return ColumnOf(part.type, OF_A_GROUP, known.index(part), part.typmod) if part in known else None
@@ -126,7 +126,7 @@ class Select:
         """Of several grouping sets those of the one that has all keys."""
         body, keys = self._body, self._keys()
         if body.groups is not None and all(len(set(each)) < len(keys) for each in body.groups):
-            raise Unknown
+            raise CannotEmulate
         if not keys:
             yield self._finished({}, self._taken(found, values), values)
         elif not self._problem.sources(tuple(keys)):

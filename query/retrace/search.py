@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from query.bound.bound import Bound
+from query.retrace.join_problem import CannotEmulate, Clause, Sources, SpecialJoin
 from query.retrace.paths import Joins, Path, cheapest, distinct, keys_of, scans
-from query.retrace.problem import Clause, Sources, SpecialJoin, Unknown
 from query.retrace.sizes import Sizes, whole
 
 TURNED = {"inner": "inner", "left": "right", "full": "full"}
@@ -27,7 +27,7 @@ class Search:
         self._special = [join for join in self._problem.special if not any(map(sizes.is_key, self._semi_keys(join)))]
 
     def best(self) -> Path:
-        """Raises `Unknown` if there is none."""
+        """Raises `CannotEmulate` if there is none."""
         for source in self._problem.relations:
             self._keep(*scans(self._sizes, source))
         for count in range(2, len(self._problem.relations) + 1):
@@ -38,7 +38,7 @@ class Search:
                     self._keep(*self._joins(one, other))
         found = self._best.get(frozenset(self._problem.relations))
         if found is None:
-            raise Unknown
+            raise CannotEmulate
         return found
 
     def _keep(self, *paths: Path) -> None:

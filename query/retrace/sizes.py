@@ -14,10 +14,10 @@ from query.bound.bound import Bound, ColumnOf, ComparedWith, Constant, Derived, 
 from query.bound.bound_parts import within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column
-from query.emit.estimates import EQUAL, QUERY_COST, UNKNOWN, Shares, cost
+from query.emit.estimates import EQUAL, QUERY_COST, UNKNOWN, Selectivity, cost
 from query.emit.terms import comparison_of
 from query.resolution.types import type_of
-from query.retrace.problem import Clause, Problem, Sources, bare
+from query.retrace.join_problem import Clause, JoinProblem, Sources, bare
 
 PAGES, PAGE_BYTES, ROW_HEAD_BYTES = 10, 8168, 28
 SOME_BYTES, MANY_BYTES = 32, 1000
@@ -37,7 +37,7 @@ def whole(rows: float) -> int:
 class Sizes:
     """Row count, selectivity and cost estimates for the relations of one SELECT."""
 
-    def __init__(self, problem: Problem, catalog: Catalog) -> None:
+    def __init__(self, problem: JoinProblem, catalog: Catalog) -> None:
         self.problem, self._catalog = problem, catalog
         self.tuples = {source: self._tuples(each) for source, each in problem.relations.items()}
         self.filters = {source: [it for it in problem.clauses if it.sources == {source}] for source in self.tuples}
@@ -73,7 +73,7 @@ class Sizes:
 
     def share(self, clauses: Iterable[Clause], partners: Sources = frozenset()) -> float:
         """Of rows, or pairs, that pass; with `partners` of the rows that find one in this relation."""
-        shares = Shares(lambda left, right: self._equal(left, right, partners))
+        shares = Selectivity(lambda left, right: self._equal(left, right, partners))
         telling = [each for each in clauses if not each.is_implied]
         counted = prod(share for clause, share in self._counted if clause in telling)
         return min(1, shares.of_all([each.test for each in telling]) / counted)

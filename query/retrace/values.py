@@ -21,14 +21,14 @@ from query.bound.bound import (
 )
 from query.bound.bound_parts import rewritten
 from query.catalog.catalog import Catalog
-from query.emit.queries import LIFTED_FROM, Emitter, Written, write_query
-from query.retrace.problem import Unknown
+from query.emit.queries import LIFTED_FROM, EmittedQuery, Emitter, write_query
+from query.retrace.join_problem import CannotEmulate
 from query.types import INT8, Value
 
 Row = Mapping[tuple[int, int], Value]
 """By source and column. What is not there is NULL."""
 
-Run = Callable[[Written, Sequence[Value]], Iterable[Sequence[Value]]]
+Run = Callable[[EmittedQuery, Sequence[Value]], Iterable[Sequence[Value]]]
 
 OF_A_GROUP = LIFTED_FROM
 """The source of a group's keys and aggregates."""
@@ -53,7 +53,7 @@ def query_of(body: BoundSelect) -> BoundQuery:
 class Values:
     """Evaluates expressions row by row during one emulated execution of a query.
 
-    Methods raise the expression's `SqlError`, or `Unknown` if the emulation gives up.
+    Methods raise the expression's `SqlError`, or `CannotEmulate` if the emulation gives up.
 
     Args:
         run: Executes a SQLite statement.
@@ -63,14 +63,16 @@ class Values:
         self.catalog, self._run = catalog, run
         self.sources = {OF_A_GROUP}
         """Whose columns are taken from a `Row`."""
-        self._written: dict[int, tuple[object, Written, list[tuple[int, int]]]] = {}  # by identity: hashes are slow
+        self._written: dict[
+            int, tuple[object, EmittedQuery, list[tuple[int, int]]]
+        ] = {}  # by identity: hashes are slow
         self._steps = 0
 
     def step(self) -> None:
         """Count a piece of work."""
         self._steps += 1
         if self._steps > STEPS_MAX:
-            raise Unknown
+            raise CannotEmulate
 
     def of(self, value: Bound, row: Row) -> Value:
         """In its stored form."""
@@ -91,16 +93,16 @@ class Values:
         """The rows of one that stands by itself."""
         return self._all(write_query(Emitter(self.catalog), query))
 
-    def _all(self, written: Written, inputs: Sequence[Value] = ()) -> list[Sequence[Value]]:
+    def _all(self, written: EmittedQuery, inputs: Sequence[Value] = ()) -> list[Sequence[Value]]:
         found = []
         for row in self._run(written, inputs):
             self.step()
             if any(map(is_long, row)):
-                raise Unknown
+                raise CannotEmulate
             found.append(row)
         return found
 
-    def _write(self, what: Bound | BoundQuery) -> tuple[Written, list[tuple[int, int]]]:
+    def _write(self, what: Bound | BoundQuery) -> tuple[EmittedQuery, list[tuple[int, int]]]:
         places: dict[tuple[int, int], int] = {}
 
         def parameter(part: Any) -> Any:
@@ -111,7 +113,7 @@ class Values:
 
         alone, emitter = rewritten(what, parameter), Emitter(self.catalog)
         text = emitter.query(alone) if isinstance(alone, BoundQuery) else f"SELECT {emitter.text(alone)}"
-        return Written(text, emitter.functions, emitter.inputs, frozenset()), list(places)
+        return EmittedQuery(text, emitter.functions, emitter.inputs, frozenset()), list(places)
 
     def table(self, scan: TableScan, columns: Iterable[ColumnOf]) -> list[Row]:
         """Its rows as they were inserted, with those of the columns that are its own."""

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import lru_cache, partial
 
 from query.bind.context import Context, with_fallback
-from query.bind.together import StatementBinder
+from query.bind.modifying_ctes import StatementBinder
 from query.bind.variables import VariableBinder, fields_of
 from query.bound.bound import Output
 from query.bound.routine_calls import Field

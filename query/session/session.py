@@ -10,30 +10,32 @@ from weakref import ref
 import trio
 
 from mesh.errors import OutcomeUnknown
-from query.backend import Notice, Standing, Tell
+from query.backend import Notice, Tell, TransactionStatus
 from query.catalog.catalog import Catalog
 from query.catalog.privileges import require_all
 from query.context.cursor import Cursor
 from query.context.settings import Settings
 from query.copying.transfer import ROWS_IN
 from query.errors import SqlError, aborted
-from query.execution.outdated import is_outdated
-from query.execution.plans import SHORT_TEXT, OldPlan, Plan, PreparedStatement, understand
-from query.execution.portals import Reading, carried_out
-from query.execution.runner import TakesLong
-from query.execution.sequence_calls import ASKING
+from query.execution.planning.invalidation import is_outdated
+from query.execution.planning.plans import SHORT_TEXT, Plan, PreparedStatement, StalePlan, understand
+from query.execution.reading.portals import StreamingResult, carried_out
+from query.execution.runner import NeedsWorker
+from query.execution.sequence.calls import ASKING
 from query.execution.transaction import Transaction
 from query.parse.command_tree import AboutTables, Copy, Fetch
 from query.parse.definition_tree import Definition
 from query.parse.routine_tree import Do
 from query.parse.statement import is_one, parse, split
 from query.prepared import Execution, Prepared, Row
-from query.session import at_once, away, commands, cursors, setting, transactions
-from query.session.queries import open_reading, read_asking
-from query.session.read_levels import NEWEST, see
-from query.session.retries import TRIES_MAX, execute_within
+from query.session.config import set_commands
+from query.session.config.read_levels import NEWEST, see
+from query.session.dispatch import commands, fast_path, offload
+from query.session.dispatch.described_types import made_sure
+from query.session.dispatch.queries import open_reading, read_asking
+from query.session.dispatch.retries import TRIES_MAX, execute_within
 from query.session.state import Arguments, SessionState, now_us
-from query.session.told_types import made_sure
+from query.session.utility import cursors, transactions
 from query.shards.writing.involvement import is_involved
 from query.types import Value
 
@@ -56,7 +58,7 @@ class SqlSession:
         state.connection.make_host = partial(commands.new_host, ref(self))
 
     @property
-    def standing(self) -> Standing:
+    def standing(self) -> TransactionStatus:
         return self.state.standing
 
     @property
@@ -94,7 +96,7 @@ class SqlSession:
         state = self.state
         self._forget_cancel()
         if "\\" in script and state.parameters.value("standard_conforming_strings") == "off":
-            script = setting.in_standard_form(state, script)
+            script = set_commands.in_standard_form(state, script)
         if len(script) > SHORT_TEXT and is_one(script):
             return [script]
         return await understand(script, partial(split, script), state.tools.runner)
@@ -105,7 +107,7 @@ class SqlSession:
 
     async def prepare(self, text: str, parameter_types: Sequence[int]) -> Prepared:
         state = self.state
-        if state.standing is Standing.FAILED:
+        if state.standing is TransactionStatus.FAILED:
             statement = parse(text)
             if statement is not None and not isinstance(statement, commands.ENDS):
                 raise aborted()
@@ -115,7 +117,11 @@ class SqlSession:
             return await self.understood(text, parameter_types)
         except SqlError as error:
             self._raise_unknown()
-            if error.sqlstate[:2] not in NOT_THERE or error.sqlstate == "42601" or state.standing is Standing.FAILED:
+            if (
+                error.sqlstate[:2] not in NOT_THERE
+                or error.sqlstate == "42601"
+                or state.standing is TransactionStatus.FAILED
+            ):
                 raise
             if state.bearings.read_level not in NEWEST:
                 raise
@@ -149,7 +155,7 @@ class SqlSession:
     async def understood(self, text: str, parameter_types: Sequence[int]) -> Prepared:
         """Prepare a statement against the local catalog. Unlike `prepare`, do not retry after a read barrier."""
         state = self.state
-        if (elsewhere := await away.understood(state, text, parameter_types)) is not None:
+        if (elsewhere := await offload.understood(state, text, parameter_types)) is not None:
             return elsewhere
         catalog = state.catalog
         place = state.place(catalog)
@@ -177,7 +183,7 @@ class SqlSession:
         if catalog is prepared.catalog and prepared.place is place:
             return prepared.plan
         if prepared.is_fixed:
-            raise OldPlan
+            raise StalePlan
         plan = await state.shared.planner.anew(prepared, catalog, place, state.tools.runner)
         prepared.plan, prepared.catalog, prepared.place = plan, catalog, place
         return plan
@@ -207,11 +213,11 @@ class SqlSession:
 
     def rows_now(self, prepared: Prepared, parameters: Sequence[Value]) -> Sequence[Row] | None:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
-        return at_once.rows_now(self.state, prepared, parameters)
+        return fast_path.rows_now(self.state, prepared, parameters)
 
     def done_now(self, prepared: Prepared, parameters: Sequence[Value], tell: Tell) -> str | None:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
-        return at_once.done_now(self.state, prepared, parameters, tell)
+        return fast_path.done_now(self.state, prepared, parameters, tell)
 
     async def execute(self, prepared: Prepared, parameters: Sequence[Value], *, is_last: bool = False) -> Execution:
         assert isinstance(prepared, PreparedStatement), "this session has made it"
@@ -248,10 +254,10 @@ class SqlSession:
         is_first = self.state.transaction is None
         try:
             return await self._execute_any(prepared, parameters, is_last=is_last)
-        except TakesLong:
+        except NeedsWorker:
             if is_first and is_last:
                 transactions.abandon(self.state)
-        if (given := await away.executed(self.state, prepared, parameters, has_looked=True)) is not None:
+        if (given := await offload.executed(self.state, prepared, parameters, has_looked=True)) is not None:
             return given
         return await self._execute_any(prepared, parameters, is_last=is_last)
 
@@ -263,18 +269,18 @@ class SqlSession:
         if state.reading is not None and not isinstance(plan.statement, Fetch):
             await state.reading.keep(state.shared.access.spill)
         state.statement_us = state.statement_us if state.is_nested else now_us()
-        if state.standing is Standing.FAILED and not isinstance(plan.statement, commands.ENDS):
+        if state.standing is TransactionStatus.FAILED and not isinstance(plan.statement, commands.ENDS):
             raise aborted()
         if plan.failure is not None:
             raise plan.failure.again()
-        is_alone = is_last and state.standing is Standing.IDLE and state.transaction is None
+        is_alone = is_last and state.standing is TransactionStatus.IDLE and state.transaction is None
         if prepared.is_away:
-            if (given := await away.execute_text(state, prepared, parameters, is_alone=is_alone)) is not None:
+            if (given := await offload.execute_text(state, prepared, parameters, is_alone=is_alone)) is not None:
                 return given
             plan = prepared.plan
         if plan.read is None and plan.change is None:
             return await self.command(prepared, Arguments(prepared.parameter_types, parameters, is_alone))
-        state.tools.runner.may_leave = partial(away.may_go, state, prepared, is_alone=is_alone)
+        state.tools.runner.may_leave = partial(offload.may_go, state, prepared, is_alone=is_alone)
         if is_last and state.transaction is None and plan.is_simple_read:
             return await self._read(prepared, parameters)
         return await execute_within(self, prepared, parameters, state.own_transaction(), is_alone=is_alone)
@@ -285,7 +291,7 @@ class SqlSession:
         if asks or isinstance(statement, Definition | Do) or (isinstance(statement, Copy) and statement.is_from):
             await self._see_newest()
         if state.held is not None and commands.needs_rows(statement):
-            await away.fetch_held(state)
+            await offload.fetch_held(state)
         changes = not isinstance(statement, commands.CHANGE_NOTHING)
         state.has_own |= changes
         try:
@@ -302,7 +308,7 @@ class SqlSession:
         for is_retry in range(TRIES_MAX):
             catalog = state.tools.temporary.over(stored)
             state.tools.overlay.follow(stored)
-            found: Reading | SqlError
+            found: StreamingResult | SqlError
             try:
                 plan = await self._plan(prepared, catalog)
                 require_all(catalog, state.place(catalog).role, plan.privileges)
@@ -317,9 +323,9 @@ class SqlSession:
             elif stored is before or not is_outdated(prepared.plan, before, stored, was_current=is_retry > 0):
                 if isinstance(found, SqlError):
                     raise found
-                at_once.note_short(state, prepared, plan, before)
+                fast_path.note_short(state, prepared, plan, before)
                 return found
-        raise OldPlan
+        raise StalePlan
 
     async def _see_enough(self, prepared: PreparedStatement) -> None:
         """Wait until this node's copy is fresh enough for the statement and the session's read level."""
@@ -336,7 +342,7 @@ class SqlSession:
         if not (is_leased := state.is_leased()):
             await self._see_enough(prepared)
         if state.held is not None:
-            await away.mind_catalog(state)
+            await offload.mind_catalog(state)
         transaction.begin_statement(state.stored_catalog())
         plan = await self._plan(prepared, transaction.catalog)
         if plan.calls_routines and not prepared.is_fixed:
@@ -345,7 +351,7 @@ class SqlSession:
         state.require(transaction, plan.privileges)
         transaction.note_read(plan)
         transaction.holder.note(plan)
-        if state.held is not None and (given := await away.beside_held(state, prepared, parameters)) is not None:
+        if state.held is not None and (given := await offload.beside_held(state, prepared, parameters)) is not None:
             return given
         is_asking = plan.read is not None and any(name.startswith(ASKING) for name in plan.read.functions)
         is_asking |= plan.calls_routines
@@ -363,9 +369,9 @@ class SqlSession:
         with transaction.planned():
             await reading.begin(is_long=len(prepared.text) > SHORT_TEXT)
         if is_leased and not transaction.has_snapshot and not state.is_leased():
-            raise OldPlan  # the read lease expired: restart with a read barrier
+            raise StalePlan  # the read lease expired: restart with a read barrier
         if transaction.catalog is transaction.stored:
-            at_once.note_short(state, prepared, plan, transaction.stored)
+            fast_path.note_short(state, prepared, plan, transaction.stored)
         return reading
 
     # --- between statements -------------------------------------------------------------------------------------
@@ -382,18 +388,18 @@ class SqlSession:
 
     def idle_s_max(self) -> float:
         state = self.state
-        if state.standing is Standing.IDLE:
+        if state.standing is TransactionStatus.IDLE:
             return state.bearings.quiet_s
         holds = state.transaction is not None and state.transaction.has_snapshot
         return min(state.bearings.open_quiet_s, state.shared.limits.idle_snapshot_s if holds else inf)
 
     def idle_behind(self) -> int | None:
         state = self.state
-        is_idle = state.standing is not Standing.IDLE and not state.is_active
+        is_idle = state.standing is not TransactionStatus.IDLE and not state.is_active
         return state.statement_us if is_idle and state.bearings.is_watched else None
 
     def take_notices(self) -> Sequence[Notice]:
-        return setting.take_notices(self.state)
+        return set_commands.take_notices(self.state)
 
     def take_reports(self) -> Sequence[tuple[str, str]]:
         now = self.state.bearings.reported
@@ -407,7 +413,7 @@ class SqlSession:
 
     def cancel(self) -> None:
         self.state.tools.runner.cancel()
-        at_once.wait_no_more(self.state)
+        fast_path.wait_no_more(self.state)
         if self.state.away is not None:
             self.state.away.cancel()
         if self.state.held is not None:
@@ -426,7 +432,7 @@ class SqlSession:
         state = self.state
         transactions.abandon(state)
         cursors.end(state, all_of_them=True)
-        at_once.forget(state)
+        fast_path.forget(state)
         if state.advisory is not None:
             state.advisory.discard()
         state.shared.known.pop(state.process_number, None)

@@ -15,20 +15,20 @@ from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import Database, Instance, Role
 from query.catalog.privileges import may
 from query.errors import SqlError
+from query.execution.concurrency.locks import RowLocks
 from query.execution.connection import Connection
-from query.execution.locks import RowLocks
-from query.execution.plans import Planner
+from query.execution.fairness import SlowStatements
+from query.execution.fast_path.short_reads import ShortReads
+from query.execution.planning.plans import Planner
 from query.execution.runner import THREADS_MAX
-from query.execution.sequences import SequenceValues
-from query.execution.short_reads import ShortReads
-from query.execution.turns import Turns
+from query.execution.sequence.cache import SequenceValues
 from query.limits import Limit
 from query.pgwire.limits import DEFAULT_LIMITS, WireLimits
-from query.session.roles import is_superuser
+from query.session.config.roles import is_superuser
+from query.session.ddl.ddl_locks import writers
 from query.session.session import BARRIER_S, SqlSession
-from query.session.standstill import writers
 from query.session.state import SessionState
-from query.worker.asking import Worker
+from query.worker.client import Worker
 
 if TYPE_CHECKING:
     from query.attached.relay import Relay
@@ -59,7 +59,7 @@ class Sessions:
         self.locks = RowLocks() if worker is None else worker.locks
         self.sequences = SequenceValues(access)
         self.threads = trio.CapacityLimiter(THREADS_MAX)
-        self.turns = Turns()
+        self.turns = SlowStatements()
         self.planner = Planner(long_plans)
         self.short_reads = ShortReads(access, self.catalogs)
         self._numbers = count(1)

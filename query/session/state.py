@@ -10,35 +10,35 @@ from weakref import WeakMethod
 
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
-from query.backend import Notice, Standing, Tell
+from query.backend import Notice, Tell, TransactionStatus
 from query.catalog.catalog import PG_TEMP, Catalog
 from query.catalog.definitions import Role
 from query.catalog.privileges import Need, require_all
 from query.context.cursor import Cursor
 from query.context.parameters import Parameters
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
-from query.execution.broken_rules import hide_values, name_table
+from query.execution.concurrency.holders import Holder
+from query.execution.concurrency.locks import RowLocks
 from query.execution.connection import Connection
-from query.execution.holders import Holder
-from query.execution.locks import RowLocks
-from query.execution.overlay import Overlay
-from query.execution.plans import Place
-from query.execution.portals import Reading
-from query.execution.prompt import PromptTransaction
+from query.execution.fast_path.fast_transaction import FastPathTransaction
+from query.execution.planning.plans import PlanEnvironment
+from query.execution.reading.portals import StreamingResult
+from query.execution.resources import SessionResources
 from query.execution.runner import Runner
-from query.execution.sequence_calls import SequenceCalls
-from query.execution.sequences import SequenceValues
-from query.execution.tools import Tools
+from query.execution.sequence.cache import SequenceValues
+from query.execution.sequence.calls import SequenceCalls
 from query.execution.transaction import Transaction
-from query.functions.chance import Chance
+from query.execution.uncommitted.overlay import Overlay
+from query.execution.writing.violations import hide_values, name_table
+from query.functions.randomness import SessionRandom
 from query.parse.command_tree import Modes
 from query.prepared import Prepared
-from query.session.asked import Asked
-from query.session.bearings import bearings
-from query.session.enum_types import SessionEnums, with_labels
-from query.session.read_levels import QUORUM
-from query.session.roles import parameters_at_start
+from query.session.config.effective_settings import bearings
+from query.session.config.read_levels import QUORUM
+from query.session.config.roles import parameters_at_start
+from query.session.services.enum_types import SessionEnums, with_labels
+from query.session.services.function_services import FunctionServices
 from query.shards.writing.involvement import sharded_tables
 from query.system.references import SessionObjects
 from query.types import Value
@@ -46,8 +46,8 @@ from query.types import Value
 if TYPE_CHECKING:
     from query.locking.advisory.session import SessionLocks
     from query.session.sessions import Sessions
-    from query.worker.asking import Statement
-    from query.worker.holding import HeldRows
+    from query.worker.client import Statement
+    from query.worker.held_rows import HeldRows
 
 EPOCH_US = 946_684_800_000_000
 """The epoch of stored timestamps, 2000-01-01, in Unix microseconds."""
@@ -94,17 +94,19 @@ class SessionState:
         self.user = user.name
         self.login: int | None = user.oid  # kept because another role may later take the name
         self.process_number = number
-        self.standing = Standing.IDLE
+        self.standing = TransactionStatus.IDLE
         self.notices: list[Notice] = []
         self.statements: dict[str, Prepared] = {}
         self.cursors: dict[str, Cursor] = {}
-        self.random = Chance()
+        self.random = SessionRandom()
         self.advisory: SessionLocks | None = None
         runner = Runner(connection.sqlite, shared.threads, shared.turns)
         overlay = Overlay(connection.sqlite)
         connection.serve(shared.access, overlay, runner)
         values = self._sequence_values()
-        self.tools = Tools(shared.access, connection, overlay, runner, self._row_locks(), values, shared.short_reads)
+        self.tools = SessionResources(
+            shared.access, connection, overlay, runner, self._row_locks(), values, shared.short_reads
+        )
         self.calls = SequenceCalls(values, shared.access, runner)
         self._begin_work()
         self._begin_parameters(parameters_at_start(self.catalog, user, options).over(shared.defaults))
@@ -126,7 +128,7 @@ class SessionState:
         """The running statement belongs to a function, a trigger or a DO block."""
         self.definers = 0
         """The number of SECURITY DEFINER functions that are running."""
-        self.reading: Reading | None = None
+        self.reading: StreamingResult | None = None
         """The result of the last query, which may still be computing rows."""
         self.away: Statement | None = None
         """The last statement sent to the worker. It may have finished."""
@@ -134,9 +136,9 @@ class SessionState:
         """The transaction's changes while the worker holds them. No rows are written locally meanwhile."""
         self.came_back: Holder | None = None
         """The last transaction that fetched many rows from the worker, or failed to move there. It stays local."""
-        self.committing: PromptTransaction | None = None
+        self.committing: FastPathTransaction | None = None
         """The transaction whose fast-path commit is waiting for Raft."""
-        self.waits: tuple[Tell, PromptTransaction] | None = None
+        self.waits: tuple[Tell, FastPathTransaction] | None = None
         """The callback and transaction of a fast-path statement that is waiting for a row lock."""
         self.untold: FreecloudError | None = None
         """The error of a fast-path commit or lock wait, which the next `execute` raises to the client."""
@@ -152,7 +154,7 @@ class SessionState:
         self.bearings = self._other_bearings = bearings(
             parameters, self._objects, self.shared.limits.idle_transaction_s
         )
-        self._known_place: Place | None = None  # the last result of `place`
+        self._known_place: PlanEnvironment | None = None  # the last result of `place`
         self._place_in: Catalog | None = None  # the catalog for which it is valid, until a parameter changes
         self.follow_parameters()
 
@@ -208,7 +210,7 @@ class SessionState:
         transaction.know(newest)
         return True
 
-    def place(self, catalog: Catalog) -> Place:
+    def place(self, catalog: Catalog) -> PlanEnvironment:
         """Return the database, role, search path and settings for planning; the same object while they are equal."""
         if catalog is self._place_in and self._known_place is not None:
             return self._known_place
@@ -217,7 +219,7 @@ class SessionState:
             raise SqlError("28000", "the current role has been dropped")
         has_own = catalog.schema(self.database, PG_TEMP) is not None
         path = self.bearings.search_path
-        place = Place(self.database, role, (PG_TEMP, *path) if has_own else path, self.settings)
+        place = PlanEnvironment(self.database, role, (PG_TEMP, *path) if has_own else path, self.settings)
         if self._known_place is None or place != self._known_place:
             self._known_place = place
         self._place_in = catalog
@@ -240,13 +242,15 @@ class SessionState:
         """Return whether a read lease shows this node's copy to be current. Check again after computing a result."""
         return self.bearings.read_level != QUORUM and self.shared.access.is_newest()
 
-    def moment(self, statement_us: int) -> Moment:
+    def moment(self, statement_us: int) -> StatementContext:
         """Build the context that SQL functions see in a statement that began at `statement_us`."""
         user, database = self.bearings.role, getattr(self.catalog.find(self.database), "name", "")
         settings, path = self.settings.within(self.began_us), self.bearings.search_path
-        return Moment(settings, self.began_us, statement_us, user, database, path, self.random, Asked(self))
+        return StatementContext(
+            settings, self.began_us, statement_us, user, database, path, self.random, FunctionServices(self)
+        )
 
-    def _present(self) -> Moment:
+    def _present(self) -> StatementContext:
         """Build a function context for name lookups outside a statement, as when encoding results or parameters."""
         return self.moment(0)
 
@@ -258,11 +262,11 @@ class SessionState:
             self.transaction = self.new_transaction(self.known_catalog())
         return self.transaction
 
-    def new_transaction(self, known: Catalog | None = None) -> PromptTransaction:
+    def new_transaction(self, known: Catalog | None = None) -> FastPathTransaction:
         """Create a transaction whose start time is that of the current statement."""
         self.began_us, self.has_own = self.statement_us, False
         catalog = known or self.shared.catalogs.newest or self.stored_catalog()
-        made = PromptTransaction(self.tools, catalog, self.bearings.isolation, self.bearings.is_read_only)
+        made = FastPathTransaction(self.tools, catalog, self.bearings.isolation, self.bearings.is_read_only)
         if self.advisory:
             self.advisory.join(made.holder)
         return made

@@ -22,7 +22,7 @@ from query.spelling.terms import BREAK, STEP, Kind, Term
 from query.types import INT8
 
 
-class Speller(Sources):
+class Deparser(Sources):
     """Deparses one view or one stored expression of a table."""
 
     def query(self, found: tree.Query, *, is_named: bool, names: Sequence[str] = (), types: Sequence[int] = ()) -> str:

@@ -16,7 +16,7 @@ from query.errors import unsupported
 from query.parse import tree
 from query.parse.written import qualified, quoted
 from query.spelling.calls import Calls
-from query.spelling.meanings import Meanings
+from query.spelling.recording_binder import RecordingBinder
 from query.spelling.terms import STEP, Kind, Term
 
 NAME_BYTES_MAX = 63
@@ -27,7 +27,7 @@ Single = tree.TableSource | tree.QuerySource | tree.CallSource
 class Sources(Calls):
     """Deparses FROM clauses. `shown` returns a relation's name, qualified if the search path requires it."""
 
-    def __init__(self, meanings: Meanings, shown: Callable[[Sequence[str]], str], *, is_pretty: bool) -> None:
+    def __init__(self, meanings: RecordingBinder, shown: Callable[[Sequence[str]], str], *, is_pretty: bool) -> None:
         super().__init__(meanings, is_pretty=is_pretty)
         self._shown = shown
         self._names = {-1: "old", -2: "new"}  # of the relations in sight, by their numbers; each rule has these two

@@ -19,7 +19,7 @@ from query.resolution.casts import Method, find_cast
 from query.resolution.types import format_type, type_of
 from query.resolution.user_types import shown_user_type
 from query.spelling.extension_names import operator_name
-from query.spelling.meanings import Meanings
+from query.spelling.recording_binder import RecordingBinder
 from query.types import BOOL, BPCHAR, INT4, INTERVAL, NUMERIC, TEXT, UNKNOWN
 from query.values.codecs import codec_of
 
@@ -75,7 +75,7 @@ def in_lines(text: str) -> str:
 class Terms:
     """Combines deparsed expressions. Pretty mode adds parentheses only where they may matter, plain mode always."""
 
-    def __init__(self, meanings: Meanings, *, is_pretty: bool) -> None:
+    def __init__(self, meanings: RecordingBinder, *, is_pretty: bool) -> None:
         self.meanings = meanings
         self.is_pretty = is_pretty
         self._level = 0

@@ -4,7 +4,7 @@ SQLite creates temporary files through the VFS of a connection's main database. 
 with a custom VFS, and the store is attached with the native VFS, which keeps its pages out of Python.
 
     store    the replicated tables, read-only
-    main     the transaction's uncommitted changes (`query.execution.overlay`); in memory
+    main     the transaction's uncommitted changes (`query.execution.uncommitted.overlay`); in memory
     temp     the views that combine both; in memory
     spill    the tables of `main` that a COPY has made large (`query.spill.database`); attached while there are any
 
@@ -17,7 +17,7 @@ from typing import Any
 
 import apsw
 
-from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.encrypted_sqlite import connect_to_read
 from query.context import interrupts
 from query.spill.files import MIB, Spill, SpillFile
 

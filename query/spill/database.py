@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 import apsw
 
-from consensus.fsm.sealed_sqlite import CIPHER, KEY_BYTES, SEALING_VFS
+from consensus.fsm.encrypted_sqlite import CIPHER, KEY_BYTES, SEALING_VFS
 from query.errors import SqlError
 from query.spill.files import MIB, Spill
 

@@ -93,7 +93,7 @@ class SpillFile:
         self._spill = spill
         self._first_sealed = memory_bytes // BLOCK_BYTES
         self._plain: dict[int, bytes] = {}
-        self._sealed: _SealedBlocks | None = None
+        self._sealed: _EncryptedBlocks | None = None
         self.size_bytes = 0
         self.room_bytes = 0
         """That it was given of the disk."""
@@ -141,7 +141,7 @@ class SpillFile:
             if (end := (number + 1) * SEALED_BYTES) > self.room_bytes:
                 self._spill.make_room(self, end)
             if self._sealed is None:
-                self._sealed = _SealedBlocks(self._spill.folder)
+                self._sealed = _EncryptedBlocks(self._spill.folder)
             self._sealed.write(number, block)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
@@ -149,7 +149,7 @@ class SpillFile:
             raise SqlError("58030", f"could not write to temporary file: {error.strerror}") from error
 
 
-class _SealedBlocks:
+class _EncryptedBlocks:
     """The encrypted on-disk part of a spill file. It is deleted on close, garbage collection or process exit."""
 
     def __init__(self, folder: Path) -> None:

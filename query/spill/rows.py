@@ -20,7 +20,7 @@ SHARE = 8
 """Of a sort's memory they have this part: they may stay for long, and a session may have many."""
 
 
-class KeptRows:
+class RowBuffer:
     """A row buffer, indexed from 0. The newest rows stay in memory, and older ones are packed into a `SpillFile`."""
 
     def __init__(self, spill: Spill) -> None:

@@ -11,9 +11,9 @@ from mesh.dataclass import dataclass
 from query.catalog.definitions import ForeignKey, Index, Key, ReferencedIndex, Sequence, Table
 from query.catalog.referenced import referenced_key
 from query.store.catalog import Catalog, Change
+from query.store.deferred_drops import DeferredDrops
 from query.store.duplicates import Duplicates
-from query.store.filling import FIRST, Filling
-from query.store.leaving import Leaving
+from query.store.index_backfill import FIRST, IndexBackfill
 from query.store.physical import (
     create_index,
     create_like,
@@ -26,9 +26,9 @@ from query.store.physical import (
 )
 from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NotApplied
+from query.store.row_sizes import rows_of_a_step
 from query.store.sequences import Sequences
 from query.store.unique_keys import UniqueKey, duplicated, of_index, of_key
-from query.store.weights import rows_of_a_step
 from query.types import Value
 
 
@@ -42,7 +42,7 @@ class _NewIndex:
     key: UniqueKey | None = None  # None for a non-unique index
 
 
-class Altering:
+class DdlApplier:
     """Applies one Raft entry's DDL to SQLite. Call `begin` before the entry's row changes and `finish` after them."""
 
     def __init__(
@@ -51,8 +51,8 @@ class Altering:
         catalog: Catalog,
         sequences: Sequences,
         references: References,
-        filling: Filling,
-        leaving: Leaving,
+        filling: IndexBackfill,
+        leaving: DeferredDrops,
         duplicates: Duplicates,
     ) -> None:
         self._state = state

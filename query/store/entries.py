@@ -130,7 +130,7 @@ class SharingCommit(Commit):
 
 @dataclass(frozen=True, slots=True)
 class Reliance:
-    """The locks that a transaction relied on and that row version checks cannot replace (`query.store.tenures`)."""
+    """The locks that a transaction relied on and that row version checks cannot replace (`query.store.lock_epochs`)."""
 
     tenure: int  # the lock epoch in which all the locks were held
     since: int  # reads under the locks were at least as new as this Raft index; 0: no such reads

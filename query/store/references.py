@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import ForeignKey, Table
 from query.catalog.padded_references import padded_column, padding_refusal
-from query.store import shown
+from query.store import error_details
 from query.store.catalog import Catalog
 from query.store.columns import compared, named
 from query.store.refusals import NotApplied, stale
@@ -210,11 +210,13 @@ def _violated(table: Table, foreign: ForeignKey) -> str:
 def _not_present(table: Table, foreign: ForeignKey, target: Table, key: tuple[Value, ...]) -> NotApplied:
     if (column := padded_column(table, foreign, target, key)) is not None:
         return NotApplied("0A000", padding_refusal(column, foreign).what)
-    detail = f'{shown.key_of(table, foreign.columns, key)} is not present in table "{target.name}".'
+    detail = f'{error_details.key_of(table, foreign.columns, key)} is not present in table "{target.name}".'
     return NotApplied("23503", _violated(table, foreign), detail)
 
 
 def _still_referenced(table: Table, foreign: ForeignKey, target: Table, key: tuple[Value, ...]) -> NotApplied:
     what = f'update or delete on table "{target.name}" violates foreign key constraint "{foreign.name}" on table'
-    detail = f'{shown.key_of(target, foreign.target_columns, key)} is still referenced from table "{table.name}".'
+    detail = (
+        f'{error_details.key_of(target, foreign.target_columns, key)} is still referenced from table "{table.name}".'
+    )
     return NotApplied("23503", f'{what} "{table.name}"', detail)

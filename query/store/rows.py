@@ -18,8 +18,8 @@ from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from query.catalog.definitions import ShardedTable, Table
 from query.store.catalog import Catalog
+from query.store.deferred_drops import DeferredDrops
 from query.store.entries import RowsSeen, TableChanges
-from query.store.leaving import Leaving
 from query.store.references import References, Runs, runs
 from query.store.refusals import stale
 from query.store.unique_keys import taken
@@ -56,7 +56,7 @@ class Buffer(Protocol):
 class RowTables:
     """Applies row changes to the SQLite tables, inside the caller's write transaction."""
 
-    def __init__(self, state: SqliteState, catalog: Catalog, leaving: Leaving) -> None:
+    def __init__(self, state: SqliteState, catalog: Catalog, leaving: DeferredDrops) -> None:
         self._state = state
         self._catalog = catalog
         self._leaving = leaving

@@ -24,8 +24,9 @@ from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context, done, refused
 from mesh.errors import ProtocolError, UpgradeNeeded
 from query.catalog.definitions import CATALOG, Index, Object, ShardedTable, Table
-from query.store.altering import Altering
+from query.store.altering import DdlApplier
 from query.store.catalog import Catalog, first_rows
+from query.store.deferred_drops import DeferredDrops
 from query.store.duplicates import Duplicates
 from query.store.entries import (
     PART,
@@ -48,17 +49,16 @@ from query.store.entries import (
     Together,
 )
 from query.store.equal_values import provide
-from query.store.filling import Filling
+from query.store.index_backfill import IndexBackfill
 from query.store.last_changes import LastChanges
-from query.store.leaving import Leaving
+from query.store.lock_epochs import LockEpochs
 from query.store.lock_leases import SetLeases, check_lease, set_leases
 from query.store.references import ROWS_AT_ONCE, References
 from query.store.refusals import NOT_SHARDED_COMMIT, NotApplied, stale
+from query.store.row_sizes import STEP_BYTES
 from query.store.rows import RowTables
 from query.store.sequences import CREATE_SEQUENCES, Sequences
 from query.store.staging import CREATE_STAGED, Staging
-from query.store.tenures import Tenures
-from query.store.weights import STEP_BYTES
 
 if TYPE_CHECKING:
     from query.store.sharded.commits import ShardedChanges, ShardedTables
@@ -138,14 +138,14 @@ class StoreTables:
         self._state = state
         self._on_malformed = on_malformed
         self._catalog = Catalog(state)
-        self.leaving = Leaving(state)
+        self.leaving = DeferredDrops(state)
         """The dropped tables and indexes that await background deletion."""
         self._rows = RowTables(state, self._catalog, self.leaving)
         self._sequences = Sequences(state, self._catalog)
         self._staging = Staging(state)
-        self._tenures = Tenures(state)
+        self._tenures = LockEpochs(state)
         self._last_changes = LastChanges(state)
-        self.filling = Filling(state, self._catalog)
+        self.filling = IndexBackfill(state, self._catalog)
         """The backfill of indexes that are not complete yet."""
         self.duplicates = Duplicates(state, self._catalog)
         """The tracker of duplicate keys in indexes that are about to become unique."""
@@ -346,7 +346,7 @@ class StoreTables:
         changed: set[int] = set()
         altering = None
         if commit.objects:
-            altering = Altering(
+            altering = DdlApplier(
                 self._state, self._catalog, self._sequences, references, self.filling, self.leaving, self.duplicates
             )
             redefined = self._catalog.change(commit.objects, index)

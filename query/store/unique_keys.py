@@ -8,7 +8,7 @@ from consensus.fsm.sqlite_state import SqliteState
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from query.catalog.definitions import Column, Index, Key, Table
-from query.store import shown
+from query.store import error_details
 from query.store.columns import compared, named
 from query.store.refusals import NotApplied
 from query.types import Value
@@ -119,5 +119,5 @@ def _part(column: Column) -> _Part:
 
 
 def _shown(key: UniqueKey, values: Sequence[Value]) -> str:
-    texts = [shown.value(part.column, value) for part, value in zip(key.parts, values, strict=True)]
-    return shown.key([part.name for part in key.parts], texts)
+    texts = [error_details.value(part.column, value) for part, value in zip(key.parts, values, strict=True)]
+    return error_details.key([part.name for part in key.parts], texts)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from query.context.parameter_values import checked, parameter_named
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.values.array_form import listed
 
 TABLES = SystemTables()
@@ -18,7 +18,7 @@ WAITS = {"ClientRead": "Client", "PgSleep": "Timeout", "transactionid": "Lock", 
 
 
 @TABLES.table("pg_settings")
-def settings(seen: Seen) -> Iterator[Record]:
+def settings(seen: CatalogContext) -> Iterator[Record]:
     for name, shown in seen.session.all_parameters().items():
         known = parameter_named(name)
         if known is None:
@@ -42,7 +42,7 @@ def settings(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_stat_activity")
-def activity(seen: Seen) -> Iterator[Record]:
+def activity(seen: CatalogContext) -> Iterator[Record]:
     """The sessions of this process: others are on other nodes. What they say is for themselves and for superusers."""
     for each in seen.session.activities():
         found: Record = {
@@ -64,7 +64,7 @@ def activity(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_prepared_statements")
-def prepared_statements(seen: Seen) -> Iterator[Record]:
+def prepared_statements(seen: CatalogContext) -> Iterator[Record]:
     for name, prepared in seen.session.statements.items():
         if name:
             types = listed(prepared.parameter_types)
@@ -77,7 +77,7 @@ def prepared_statements(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_cursors")
-def cursors(seen: Seen) -> Iterator[Record]:
+def cursors(seen: CatalogContext) -> Iterator[Record]:
     for name, cursor in seen.session.cursors.items():
         yield {
             "name": name,
@@ -90,6 +90,6 @@ def cursors(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_stat_database")
-def databases(seen: Seen) -> Iterator[Record]:
+def databases(seen: CatalogContext) -> Iterator[Record]:
     """Which there are; nobody counts what is done in them."""
     return ({"datid": oid, "datname": name} for name, oid in seen.catalog.databases.items())

@@ -28,7 +28,7 @@ from query.catalog.definitions import (
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.system.access_lists import access_list
 from query.system.extensions import comment_rows
-from query.system.library import Record, Seen, SystemTables, system_records
+from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, schema_number
 
 TABLES = SystemTables()
@@ -44,7 +44,7 @@ PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE = 1259, 2606, 2615
 
 
 @TABLES.table("pg_database")
-def databases(seen: Seen) -> Iterator[Record]:
+def databases(seen: CatalogContext) -> Iterator[Record]:
     for oid in seen.catalog.databases.values():
         found = seen.catalog.find(oid)
         assert isinstance(found, Database), "its name was found among theirs"
@@ -63,24 +63,24 @@ def databases(seen: Seen) -> Iterator[Record]:
         }
 
 
-def _schema(seen: Seen, schema: Schema) -> Record:
+def _schema(seen: CatalogContext, schema: Schema) -> Record:
     granted = access_list(seen.catalog, schema)
     oid = schema_number(seen, schema.name)
     return {"oid": oid, "nspname": schema.name, "nspowner": schema.owner, "nspacl": granted}
 
 
-def _information_schema(seen: Seen) -> Record:
+def _information_schema(seen: CatalogContext) -> Record:
     return {"oid": INFORMATION_SCHEMA_OID, "nspname": INFORMATION_SCHEMA, "nspowner": seen.database.owner}
 
 
 @TABLES.table("pg_namespace")
-def schemas(seen: Seen) -> Iterator[Record]:
+def schemas(seen: CatalogContext) -> Iterator[Record]:
     yield from (_schema(seen, schema) for schema in seen.catalog.schemas(seen.database.oid))
     yield _information_schema(seen)
 
 
 @TABLES.found_by("pg_namespace", "oid")
-def schema_with(seen: Seen, number: int) -> Iterator[Record]:
+def schema_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     is_system = number == PG_CATALOG_OID
     found = seen.catalog.schema(seen.database.oid, PG_CATALOG) if is_system else seen.catalog.find(number)
     if isinstance(found, Schema) and found.database == seen.database.oid:
@@ -90,7 +90,7 @@ def schema_with(seen: Seen, number: int) -> Iterator[Record]:
 
 
 @TABLES.table("pg_init_privs")
-def first_grants(seen: Seen) -> Iterator[Record]:
+def first_grants(seen: CatalogContext) -> Iterator[Record]:
     """Those that `pg_dump` need not write."""
     for schema in schema_with(seen, PG_CATALOG_OID):
         if granted := schema["nspacl"]:
@@ -121,7 +121,7 @@ def _comments(found: Object | None) -> Iterator[Record]:
 
 
 @TABLES.table("pg_description")
-def descriptions(seen: Seen) -> Iterator[Record]:
+def descriptions(seen: CatalogContext) -> Iterator[Record]:
     yield from system_records("pg_description")
     yield from comment_rows(seen)
     for found in (*seen.catalog.schemas(seen.database.oid), *seen.catalog.everything(seen.database.oid)):
@@ -131,7 +131,7 @@ def descriptions(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_description", "objoid")
-def descriptions_of(seen: Seen, number: int) -> Iterator[Record]:
+def descriptions_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     yield from system_records("pg_description", number)
     yield from (row for row in comment_rows(seen) if row["objoid"] == number)
     found = seen.catalog.find(number) or seen.catalog.owner_of(number)

@@ -33,7 +33,7 @@ from query.resolution.user_types import enum_in
 from query.system.databases import MEMBER_TABLES, PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE
 from query.system.extensions import dependency_rows
 from query.system.indexes import index_referred_to
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.system.relations import default_number, tables_of_default
 
 TABLES = SystemTables()
@@ -47,7 +47,7 @@ Address = tuple[int, int]
 
 
 @TABLES.table("pg_rewrite")
-def rules(seen: Seen) -> Iterator[Record]:
+def rules(seen: CatalogContext) -> Iterator[Record]:
     """Each view has one, of the same number."""
     usual: Record = {"rulename": "_RETURN", "ev_type": "1", "ev_enabled": "O", "is_instead": 1, "ev_qual": "<>"}
     for view in seen.catalog.everything(seen.database.oid):
@@ -56,7 +56,7 @@ def rules(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_depend")
-def dependencies(seen: Seen) -> Iterator[Record]:
+def dependencies(seen: CatalogContext) -> Iterator[Record]:
     yield from dependency_rows(seen)
     for relation in seen.catalog.everything(seen.database.oid):
         yield from _of_relation(seen, relation)
@@ -65,7 +65,7 @@ def dependencies(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_depend", "objid")
-def dependencies_of(seen: Seen, number: int) -> Iterator[Record]:
+def dependencies_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     yield from (row for row in dependency_rows(seen) if row["objid"] == number)
     owner = seen.catalog.owner_of(number)
     row_owner = number % (ROW_ARRAY - ROW_TYPE) if number >= ROW_TYPE else 0
@@ -78,7 +78,7 @@ def dependencies_of(seen: Seen, number: int) -> Iterator[Record]:
         yield from (row for row in _of_member(seen, enum) if row["objid"] == number)
 
 
-def _of_member(seen: Seen, member: Member) -> Iterator[Record]:
+def _of_member(seen: CatalogContext, member: Member) -> Iterator[Record]:
     if isinstance(member, Extension | DisabledReferences):
         return
     own = MEMBER_TABLES[type(member)], member.oid
@@ -92,7 +92,7 @@ def _of_member(seen: Seen, member: Member) -> Iterator[Record]:
     yield from _uses(seen, member, own)
 
 
-def _uses(seen: Seen, found: Relation | Member, own: Address) -> Iterator[Record]:
+def _uses(seen: CatalogContext, found: Relation | Member, own: Address) -> Iterator[Record]:
     """Yield the rows for the types, functions and extensions that an object uses."""
     for part, oid in dict.fromkeys(used_by(seen.catalog, found)):
         if (used := seen.catalog.find(oid)) is None:  # another session has dropped what a temporary object uses
@@ -106,7 +106,7 @@ def _uses(seen: Seen, found: Relation | Member, own: Address) -> Iterator[Record
             yield _needs(own, what) | {"objsubid": part.column}
 
 
-def _of_relation(seen: Seen, relation: Relation) -> Iterator[Record]:
+def _of_relation(seen: CatalogContext, relation: Relation) -> Iterator[Record]:
     own = PG_CLASS, relation.oid
     if isinstance(relation, Table | View):
         yield _needs((PG_TYPE, ROW_TYPE + relation.oid), own, INTERNAL)
@@ -135,7 +135,7 @@ def _named_in(who: Address, text: str) -> Iterator[Record]:
     return (_needs(who, (PG_CLASS, oid)) for oid in sorted(set(relations_in(text))))
 
 
-def _of_table(seen: Seen, table: Table) -> Iterator[Record]:
+def _of_table(seen: CatalogContext, table: Table) -> Iterator[Record]:
     own = PG_CLASS, table.oid
     for column in table.columns:
         if column.default:
@@ -152,7 +152,7 @@ def _of_table(seen: Seen, table: Table) -> Iterator[Record]:
         yield _needs(key, (PG_CLASS, index_referred_to(seen, foreign)))
 
 
-def _of_view(seen: Seen, view: View) -> Iterator[Record]:
+def _of_view(seen: CatalogContext, view: View) -> Iterator[Record]:
     rule = PG_REWRITE, view.oid
     yield _needs(rule, (PG_CLASS, view.oid), INTERNAL)
     yield from _named_in(rule, view.query)
@@ -162,7 +162,7 @@ def _of_view(seen: Seen, view: View) -> Iterator[Record]:
             yield _needs(rule, (PG_CONSTRAINT, key.oid))
 
 
-def _key_grouped_by(seen: Seen, view: View, table: Table) -> Key | None:
+def _key_grouped_by(seen: CatalogContext, view: View, table: Table) -> Key | None:
     """The primary key, if the view has columns that only this one allows beside GROUP BY: it is tried without."""
     key = next((key for key in table.keys if key.primary), None)
     if key is None or "GROUP BY" not in view.query:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from query.catalog.definitions import EnumType
 from query.resolution.user_types import array_name, enum_in
 from query.system.access_lists import access_list
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 
 TABLES = SystemTables()
 
@@ -44,13 +44,13 @@ OF_ENUM_ARRAYS = OF_ENUMS | {
 }
 
 
-def enums_of(seen: Seen) -> Iterator[EnumType]:
+def enums_of(seen: CatalogContext) -> Iterator[EnumType]:
     """List the enums of the session's database, oldest first."""
     schemas = seen.catalog.schemas(seen.database.oid)
     return iter(sorted((enum for each in schemas for enum in seen.catalog.enums(each.oid)), key=lambda enum: enum.oid))
 
 
-def type_rows(seen: Seen, enum: EnumType) -> Iterator[Record]:
+def type_rows(seen: CatalogContext, enum: EnumType) -> Iterator[Record]:
     """Give the rows of `pg_type` for an enum and its array type."""
     own: Record = {"typnamespace": enum.schema, "typowner": enum.owner}
     grants = access_list(seen.catalog, enum)
@@ -64,11 +64,11 @@ def _label_rows(enum: EnumType) -> Iterator[Record]:
 
 
 @TABLES.table("pg_enum")
-def labels(seen: Seen) -> Iterator[Record]:
+def labels(seen: CatalogContext) -> Iterator[Record]:
     return (row for enum in enums_of(seen) for row in _label_rows(enum))
 
 
 @TABLES.found_by("pg_enum", "enumtypid")
-def labels_of_type(seen: Seen, number: int) -> Iterator[Record]:
+def labels_of_type(seen: CatalogContext, number: int) -> Iterator[Record]:
     enum = enum_in(seen.catalog, seen.database.oid, number)
     return _label_rows(enum) if enum is not None and enum.oid == number else iter(())

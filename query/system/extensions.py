@@ -12,7 +12,7 @@ from query.catalog.definitions import Extension
 from query.extensions import index_methods, signatures
 from query.extensions.known import ALWAYS, KNOWN
 from query.resolution.types import declared_types
-from query.system.library import Record, Seen, SystemTables, system_records
+from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.names import PG_CATALOG_OID
 from query.types import ARRAY_OF, CITEXT, TEXT
 from query.values.array_form import listed
@@ -27,27 +27,27 @@ PLPGSQL = 13559
 LANGUAGE_C = 13
 
 
-def installed(seen: Seen) -> list[Extension]:
+def installed(seen: CatalogContext) -> list[Extension]:
     """List the database's extensions, with `plpgsql` first."""
     known, database = KNOWN[ALWAYS], seen.database
     always = Extension(PLPGSQL, database.oid, PG_CATALOG_OID, ALWAYS, database.owner, known.version, known.comment)
     return [always, *sorted(seen.catalog.extensions(database.oid), key=lambda each: each.oid)]
 
 
-def _namespace(seen: Seen, extension: Extension) -> int:
+def _namespace(seen: CatalogContext, extension: Extension) -> int:
     is_system = extension.name == ALWAYS or seen.catalog.schema_of(extension).name == PG_CATALOG
     return PG_CATALOG_OID if is_system else extension.schema
 
 
 @TABLES.table("pg_extension")
-def extensions(seen: Seen) -> Iterator[Record]:
+def extensions(seen: CatalogContext) -> Iterator[Record]:
     for each in installed(seen):
         found: Record = {"oid": each.oid, "extname": each.name, "extowner": each.owner, "extversion": each.version}
         yield found | {"extnamespace": _namespace(seen, each), "extrelocatable": int(each.name != ALWAYS)}
 
 
 @TABLES.table("pg_available_extensions")
-def available(seen: Seen) -> Iterator[Record]:
+def available(seen: CatalogContext) -> Iterator[Record]:
     versions = {each.name: each.version for each in installed(seen)}
     for each in KNOWN.values():
         found: Record = {"name": each.name, "default_version": each.version, "comment": each.comment}
@@ -55,7 +55,7 @@ def available(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_available_extension_versions")
-def available_versions(seen: Seen) -> Iterator[Record]:
+def available_versions(seen: CatalogContext) -> Iterator[Record]:
     names = {each.name for each in installed(seen)}
     for each in KNOWN.values():
         found: Record = {"name": each.name, "version": each.version, "installed": int(each.name in names)}
@@ -63,14 +63,14 @@ def available_versions(seen: Seen) -> Iterator[Record]:
         yield found | {"schema": PG_CATALOG if each.name == ALWAYS else None, "comment": each.comment}
 
 
-def comment_rows(seen: Seen) -> Iterator[Record]:
+def comment_rows(seen: CatalogContext) -> Iterator[Record]:
     """Yield the rows of `pg_description`."""
     for each in installed(seen):
         if each.comment:
             yield {"objoid": each.oid, "classoid": PG_EXTENSION, "description": each.comment}
 
 
-def type_rows(seen: Seen) -> Iterator[Record]:
+def type_rows(seen: CatalogContext) -> Iterator[Record]:
     """Yield the rows of `pg_type`."""
     extension = seen.catalog.extension(seen.database.oid, "citext")
     if extension is not None:
@@ -80,7 +80,7 @@ def type_rows(seen: Seen) -> Iterator[Record]:
         yield array | own | {"oid": ARRAY_OF[CITEXT], "typname": "_citext", "typelem": CITEXT}
 
 
-def function_rows(seen: Seen) -> Iterator[Record]:
+def function_rows(seen: CatalogContext) -> Iterator[Record]:
     """Yield the rows of `pg_proc`. Aggregates are left out, because `pg_aggregate` does not describe them."""
     types = declared_types()
     for extension in seen.catalog.extensions(seen.database.oid):
@@ -94,7 +94,7 @@ def function_rows(seen: Seen) -> Iterator[Record]:
                 yield found | {"proparallel": "s", "prorows": 1000.0 * ("r" in flags)}
 
 
-def _class_rows(seen: Seen, extension: Extension) -> Iterator[Record]:
+def _class_rows(seen: CatalogContext, extension: Extension) -> Iterator[Record]:
     for each in index_methods.of_extensions():
         if each.extension == extension.name:
             found: Record = {"oid": each.oid, "opcmethod": index_methods.METHODS[each.method], "opcname": each.name}
@@ -103,20 +103,20 @@ def _class_rows(seen: Seen, extension: Extension) -> Iterator[Record]:
 
 
 @TABLES.table("pg_opclass")
-def operator_classes(seen: Seen) -> Iterator[Record]:
+def operator_classes(seen: CatalogContext) -> Iterator[Record]:
     yield from system_records("pg_opclass")
     for extension in seen.catalog.extensions(seen.database.oid):
         yield from _class_rows(seen, extension)
 
 
 @TABLES.found_by("pg_opclass", "oid")
-def operator_class_with(seen: Seen, number: int) -> Iterator[Record]:
+def operator_class_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     if number < index_methods.FIRST_CLASS:
         return system_records("pg_opclass", number)
     return (row for row in operator_classes(seen) if row["oid"] == number)
 
 
-def dependency_rows(seen: Seen) -> Iterator[Record]:
+def dependency_rows(seen: CatalogContext) -> Iterator[Record]:
     """Yield the rows of `pg_depend`. `pg_dump` skips the objects that they mark as members of an extension."""
     for extension in seen.catalog.extensions(seen.database.oid):
         own: Record = {"classid": PG_EXTENSION, "objid": extension.oid, "deptype": "n"}

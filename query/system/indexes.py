@@ -11,11 +11,11 @@ from functools import lru_cache
 from query.catalog.definitions import Check, ForeignKey, Index, Key, Table, UnbuiltIndex
 from query.catalog.referenced import referenced_key
 from query.resolution.types import type_of
-from query.system.library import Record, Seen, SystemTables, system_records
+from query.system.ddl_text import part_type
+from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.relations import BTREE
 from query.system.types import type_facts
 from query.system.unbuilt_indexes import classes_of
-from query.system.written import part_type
 from query.types import ANYARRAY, ANYENUM, CITEXT, TEXT, VARCHAR, is_enum
 from query.values.array_form import listed
 
@@ -71,7 +71,7 @@ def _of_key(table: Table, key: Key) -> Record:
     return found | {"indisunique": 1, "indisprimary": int(key.primary), "indimmediate": int(not key.deferrable)}
 
 
-def _of_index(seen: Seen, table: Table, index: Index) -> Record:
+def _of_index(seen: CatalogContext, table: Table, index: Index) -> Record:
     types = [part_type(seen, table, part)[0] for part in index.parts]
     options = [part.descending * DESCENDING + part.nulls_first * NULLS_FIRST for part in index.parts]
     found = _index(index.oid, table, [0 if part.expression else part.column for part in index.parts], types, options)
@@ -83,25 +83,25 @@ def _of_index(seen: Seen, table: Table, index: Index) -> Record:
     return found
 
 
-def _indexes(seen: Seen, table: Table) -> Iterator[Record]:
+def _indexes(seen: CatalogContext, table: Table) -> Iterator[Record]:
     yield from (_of_key(table, key) for key in table.keys)
     yield from (_of_index(seen, table, index) for index in seen.catalog.indexes(table.oid))
 
 
 @TABLES.table("pg_index")
-def indexes(seen: Seen) -> Iterator[Record]:
+def indexes(seen: CatalogContext) -> Iterator[Record]:
     for table in _tables(seen):
         yield from _indexes(seen, table)
 
 
 @TABLES.found_by("pg_index", "indrelid")
-def indexes_of(seen: Seen, number: int) -> Iterator[Record]:
+def indexes_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     return _indexes(seen, found) if isinstance(found, Table) else iter(())
 
 
 @TABLES.found_by("pg_index", "indexrelid")
-def index_with(seen: Seen, number: int) -> Iterator[Record]:
+def index_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     index, owner = seen.catalog.find(number), seen.catalog.owner_of(number)
     if isinstance(index, Index):
         yield _of_index(seen, seen.catalog.table(index.table), index)
@@ -109,14 +109,14 @@ def index_with(seen: Seen, number: int) -> Iterator[Record]:
         yield from (_of_key(owner, key) for key in owner.keys if key.oid == number)
 
 
-def _tables(seen: Seen) -> Iterator[Table]:
+def _tables(seen: CatalogContext) -> Iterator[Table]:
     return (each for each in seen.catalog.everything(seen.database.oid) if isinstance(each, Table))
 
 
 # --- pg_constraint --------------------------------------------------------------------------------------------
 
 
-def index_referred_to(seen: Seen, foreign: ForeignKey) -> int:
+def index_referred_to(seen: CatalogContext, foreign: ForeignKey) -> int:
     """The index by which a foreign key finds what it refers to."""
     target = seen.catalog.find(foreign.target)
     if not isinstance(target, Table):
@@ -141,7 +141,7 @@ def _constraint(table: Table, part: Key | ForeignKey | Check) -> Record:
     }
 
 
-def _constraints(seen: Seen, table: Table) -> Iterator[Record]:
+def _constraints(seen: CatalogContext, table: Table) -> Iterator[Record]:
     for key in table.keys:
         found = _constraint(table, key) | {"contype": "p" if key.primary else "u", "conindid": key.oid}
         yield found | {"condeferrable": int(key.deferrable), "condeferred": int(key.deferred)}
@@ -162,19 +162,19 @@ def _constraints(seen: Seen, table: Table) -> Iterator[Record]:
 
 
 @TABLES.table("pg_constraint")
-def constraints(seen: Seen) -> Iterator[Record]:
+def constraints(seen: CatalogContext) -> Iterator[Record]:
     for table in _tables(seen):
         yield from _constraints(seen, table)
 
 
 @TABLES.found_by("pg_constraint", "conrelid")
-def constraints_of(seen: Seen, number: int) -> Iterator[Record]:
+def constraints_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     return _constraints(seen, found) if isinstance(found, Table) else iter(())
 
 
 @TABLES.found_by("pg_constraint", "oid")
-def constraint_with(seen: Seen, number: int) -> Iterator[Record]:
+def constraint_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     owner = seen.catalog.owner_of(number)
     rows = _constraints(seen, owner) if owner is not None else iter(())
     return (row for row in rows if row["oid"] == number)

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from query.catalog.definitions import Instance
 from query.catalog.privileges import may
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 
 TABLES = SystemTables()
 
 
 @TABLES.table("db_instances")
-def instances(seen: Seen) -> Iterator[Record]:
+def instances(seen: CatalogContext) -> Iterator[Record]:
     for name in sorted(seen.catalog.databases):
         found = seen.catalog.database(name)
         if isinstance(found, Instance) and may(seen.catalog, seen.role, found, "c"):

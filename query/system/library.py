@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from mesh.dataclass import dataclass
 from query.catalog.catalog import PG_CATALOG, Catalog
 from query.catalog.definitions import Database, Role
-from query.context.function_context import Surroundings
-from query.context.settings import Moment
+from query.context.function_context import FunctionContext
+from query.context.settings import StatementContext
 from query.errors import unsupported
 from query.resolution.system_rows import SystemColumn, system_relation, system_rows, system_rows_of
 from query.resolution.types import type_of
@@ -25,17 +25,17 @@ FIRST_NORMAL_ID = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class CatalogContext:
     """The context for computing a system table: the catalog, and the caller's database, role and session."""
 
     catalog: Catalog
     database: Database
     role: Role
-    moment: Moment
-    session: Surroundings
+    moment: StatementContext
+    session: FunctionContext
 
 
-def seen_at(moment: Moment) -> Seen:
+def seen_at(moment: StatementContext) -> CatalogContext:
     """What functions and system tables can see of the session that asks."""
     session = moment.session
     if session is None:
@@ -43,11 +43,11 @@ def seen_at(moment: Moment) -> Seen:
     catalog = session.catalog
     database, role = catalog.database(moment.database), catalog.role(moment.user)
     assert database is not None and role is not None, "a session has both"
-    return Seen(catalog, database, role, moment, session)
+    return CatalogContext(catalog, database, role, moment, session)
 
 
-Rows = Callable[[Seen], Iterable[Record]]
-RowsWith = Callable[[Seen, int], Iterable[Record]]
+Rows = Callable[[CatalogContext], Iterable[Record]]
+RowsWith = Callable[[CatalogContext, int], Iterable[Record]]
 
 
 class SystemTables:

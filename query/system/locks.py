@@ -11,9 +11,9 @@ from itertools import product
 
 from query.catalog.definitions import Table
 from query.context.function_context import LockRow
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.functions.library import Library, Scalar
-from query.system.library import FIRST_NORMAL_ID, Record, Seen, SystemTables, seen_at
+from query.system.library import FIRST_NORMAL_ID, CatalogContext, Record, SystemTables, seen_at
 from query.types import Value
 
 LIBRARY = Library()
@@ -27,13 +27,13 @@ def _key(numbers: tuple[int, ...]) -> tuple[int, bool]:
     return (numbers[0], False) if len(numbers) == 1 else (numbers[0] << 32 | numbers[1] & WORD, True)
 
 
-def _lock(moment: Moment, *numbers: int, is_shared: bool, is_session: bool, waits: bool) -> Value:
+def _lock(moment: StatementContext, *numbers: int, is_shared: bool, is_session: bool, waits: bool) -> Value:
     session = seen_at(moment).session
     is_taken = session.advisory_lock(*_key(numbers), is_shared=is_shared, is_session=is_session, waits=waits)
     return "" if waits else int(is_taken)
 
 
-def _unlock(moment: Moment, *numbers: int, is_shared: bool) -> int:
+def _unlock(moment: StatementContext, *numbers: int, is_shared: bool) -> int:
     return int(seen_at(moment).session.advisory_unlock(*_key(numbers), is_shared=is_shared))
 
 
@@ -50,23 +50,23 @@ _add_functions()
 
 
 @LIBRARY.scalar("pg_advisory_unlock_all", momentary=True, constant=False)
-def unlock_all(moment: Moment) -> str:
+def unlock_all(moment: StatementContext) -> str:
     seen_at(moment).session.advisory_unlock_all()
     return ""
 
 
 @LIBRARY.scalar("pg_current_xact_id", momentary=True, constant=False)
-def transaction_id(moment: Moment) -> int | None:
+def transaction_id(moment: StatementContext) -> int | None:
     return seen_at(moment).session.transaction_id(assign=True)
 
 
 @LIBRARY.scalar("pg_current_xact_id_if_assigned", momentary=True, constant=False)
-def transaction_id_if_assigned(moment: Moment) -> int | None:
+def transaction_id_if_assigned(moment: StatementContext) -> int | None:
     return seen_at(moment).session.transaction_id(assign=False)
 
 
 @LIBRARY.scalar("xid_age", momentary=True, constant=False)
-def age(moment: Moment, xid: int) -> int:
+def age(moment: StatementContext, xid: int) -> int:
     """Count the ids between this one and the current transaction's. The reserved ids are infinitely old."""
     if xid < FIRST_NORMAL_ID:
         return 2**31 - 1
@@ -86,14 +86,14 @@ def short_id(xid: int) -> int:
 
 
 @TABLES.table("pg_locks")
-def locks(seen: Seen) -> Iterator[Record]:
+def locks(seen: CatalogContext) -> Iterator[Record]:
     for row in seen.session.all_locks():
         if (locked := _locked(seen, row)) is not None:
             owner: Record = {"pid": row.pid, "virtualtransaction": f"{row.pid}/0"}
             yield locked | owner | {"granted": int(row.is_granted), "fastpath": 0}
 
 
-def _locked(seen: Seen, row: LockRow) -> Record | None:
+def _locked(seen: CatalogContext, row: LockRow) -> Record | None:
     """Describe the locked object; None if it is internal, like the values of a key."""
     if (lock := row.advisory) is not None:
         key: Record = {"classid": lock.key >> 32 & WORD, "objid": lock.key & WORD, "objsubid": 1 + lock.is_pair}

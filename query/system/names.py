@@ -20,7 +20,7 @@ from query.resolution.system_rows import system_relation_with
 from query.resolution.system_tables import INFORMATION_SCHEMA, YIELDING_VIEWS, system_table_named
 from query.resolution.types import DIMENSIONS, LAST_BUILT_IN, array_of, format_type, read_type
 from query.resolution.user_types import find_user_type, shown_user_type
-from query.system.library import Seen
+from query.system.library import CatalogContext
 
 PG_CATALOG_OID = 11
 """As it is shown in every database, for that is where types and functions say they are."""
@@ -32,7 +32,7 @@ INFORMATION_SCHEMA_OID = 13207
 # --- relations ------------------------------------------------------------------------------------------------
 
 
-def find_relation(seen: Seen, parts: Sequence[str]) -> int | None:
+def find_relation(seen: CatalogContext, parts: Sequence[str]) -> int | None:
     """The number of the relation that a name means."""
     if len(parts) == 1 and (found := _find_in(seen, PG_TEMP, parts[0])) is not None:
         return found
@@ -47,12 +47,12 @@ def find_relation(seen: Seen, parts: Sequence[str]) -> int | None:
     return next((number for number in numbers if number is not None), None if system is None else system.oid)
 
 
-def _find_in(seen: Seen, schema: str, name: str) -> int | None:
+def _find_in(seen: CatalogContext, schema: str, name: str) -> int | None:
     known = seen.catalog.schema(seen.database.oid, schema)
     return None if known is None else seen.catalog.number_in(known.oid, name)
 
 
-def relation_name(seen: Seen, number: int) -> tuple[str, str] | None:
+def relation_name(seen: CatalogContext, number: int) -> tuple[str, str] | None:
     """Schema and name of a relation; None: there is none of this number."""
     found = seen.catalog.find(number)
     if isinstance(found, Table | Index | View | SequenceOf):
@@ -64,13 +64,13 @@ def relation_name(seen: Seen, number: int) -> tuple[str, str] | None:
     return (system.schema, system.name) if system is not None else None
 
 
-def is_visible(seen: Seen, number: int) -> bool | None:
+def is_visible(seen: CatalogContext, number: int) -> bool | None:
     """Whether a relation is the one that its name means without a schema; None: there is none."""
     name = relation_name(seen, number)
     return None if name is None else find_relation(seen, name[1:]) == number
 
 
-def shown_relation(seen: Seen, number: int) -> str:
+def shown_relation(seen: CatalogContext, number: int) -> str:
     """A relation as it has to be written to be meant; its number if there is none."""
     name = relation_name(seen, number)
     if name is None:
@@ -83,13 +83,13 @@ def qualified(name: Sequence[str]) -> str:
     return ".".join(map(quoted, name))
 
 
-def schema_name(seen: Seen, number: int) -> str | None:
+def schema_name(seen: CatalogContext, number: int) -> str | None:
     """The name of the schema of this number."""
     found = seen.catalog.find(number)
     return INFORMATION_SCHEMA if number == INFORMATION_SCHEMA_OID else getattr(found, "name", None)
 
 
-def schema_number(seen: Seen, name: str) -> int | None:
+def schema_number(seen: CatalogContext, name: str) -> int | None:
     """The number of the schema of this name."""
     if name == PG_CATALOG:
         return PG_CATALOG_OID
@@ -102,7 +102,7 @@ def schema_number(seen: Seen, name: str) -> int | None:
 # --- types ----------------------------------------------------------------------------------------------------
 
 
-def shown_type(seen: Seen, number: int, typmod: int | None = None) -> str:
+def shown_type(seen: CatalogContext, number: int, typmod: int | None = None) -> str:
     """A type as SQL has it; tables are types, too."""
     if number >= ROW_TYPE:
         is_array = number >= ROW_ARRAY
@@ -113,12 +113,12 @@ def shown_type(seen: Seen, number: int, typmod: int | None = None) -> str:
     return own or format_type(number, typmod)
 
 
-def type_path(seen: Seen) -> list[str]:
+def type_path(seen: CatalogContext) -> list[str]:
     """List the schemas in which a type without one is looked for."""
     return [PG_TEMP, *usable_path(seen.catalog, seen.role, seen.database.oid, seen.moment.search_path)]
 
 
-def find_type(seen: Seen, text: str) -> int | None:
+def find_type(seen: CatalogContext, text: str) -> int | None:
     """The number of the type that a text names."""
     found = read_type(text)
     if found is not None:

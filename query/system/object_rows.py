@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 
 from query.catalog.definitions import PUBLIC, Grant
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Rows
 from query.system.access_lists import written
@@ -46,7 +46,7 @@ USUAL = {
 _ITEM = re.compile(r'("(?:[^"]|"")*"|[^=]*)=([a-zA-Z*]*)/(.*)', re.DOTALL)
 
 
-def grants(moment: Moment, items: bytes) -> Iterator[tuple[Value, ...]]:
+def grants(moment: StatementContext, items: bytes) -> Iterator[tuple[Value, ...]]:
     """Grantor, grantee, privilege, and whether it may be passed on."""
     catalog = seen_at(moment).catalog
     for item in unpack(items)[1]:
@@ -59,7 +59,7 @@ def grants(moment: Moment, items: bytes) -> Iterator[tuple[Value, ...]]:
 
 
 @LIBRARY.scalar("acldefault_sql", momentary=True)
-def usual_grants(moment: Moment, kind: str, owner: int) -> Value:
+def usual_grants(moment: StatementContext, kind: str, owner: int) -> Value:
     """What an access list means that is NULL."""
     if kind not in USUAL:
         raise SqlError("XX000", f"unrecognized objtype abbreviation: {kind}")

@@ -10,12 +10,12 @@ from functools import cache, partial
 
 from query.catalog.catalog import PG_CATALOG, PG_TEMP
 from query.catalog.definitions import MaterializedView, Role, Sequence, Table, View
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError, unsupported
 from query.functions.library import Library
 from query.parse.dotted_names import parts_of
 from query.resolution.system_rows import system_relation, system_rows
-from query.system import wanted, written
+from query.system import ddl_text, lookups
 from query.system.databases import PG_CLASS, descriptions_of
 from query.system.library import seen_at, system_records
 from query.system.names import is_visible, qualified, relation_name, shown_type
@@ -29,7 +29,7 @@ LIBRARY = Library()
 
 
 @LIBRARY.scalar("format_type", strict=False, momentary=True)
-def type_name(moment: Moment, type_: int | None, typmod: int | None) -> str | None:
+def type_name(moment: StatementContext, type_: int | None, typmod: int | None) -> str | None:
     return None if type_ is None else shown_type(seen_at(moment), type_, typmod)
 
 
@@ -39,13 +39,13 @@ def type_of_value(types: tuple[int, ...], value: Value) -> int:
 
 
 @LIBRARY.scalar("pg_get_userbyid", momentary=True)
-def role_name(moment: Moment, number: int) -> str:
+def role_name(moment: StatementContext, number: int) -> str:
     found = seen_at(moment).catalog.find(number)
     return found.name if isinstance(found, Role) else f"unknown (OID={number})"
 
 
-def _finder(type_: int) -> Callable[[Moment, str], int | None]:
-    def found(moment: Moment, name: str) -> int | None:
+def _finder(type_: int) -> Callable[[StatementContext, str], int | None]:
+    def found(moment: StatementContext, name: str) -> int | None:
         try:
             return find(seen_at(moment), type_, name)
         except SqlError as error:
@@ -71,18 +71,18 @@ for _name, _type in {
 
 
 @LIBRARY.scalar("text_regclass", momentary=True)
-def relation_named(moment: Moment, name: str) -> int:
+def relation_named(moment: StatementContext, name: str) -> int:
     return read(seen_at(moment), REGCLASS, name)
 
 
 @LIBRARY.scalar("pg_table_is_visible", momentary=True)
-def table_is_visible(moment: Moment, number: int) -> int | None:
+def table_is_visible(moment: StatementContext, number: int) -> int | None:
     found = is_visible(seen_at(moment), number)
     return None if found is None else int(found)
 
 
 @LIBRARY.scalar("pg_type_is_visible", momentary=True)
-def type_is_visible(moment: Moment, number: int) -> int | None:
+def type_is_visible(moment: StatementContext, number: int) -> int | None:
     shown = shown_type(seen_at(moment), number)
     return (
         None
@@ -111,62 +111,62 @@ for _name in ("config", "dict", "parser", "template"):
 
 
 @LIBRARY.scalar("pg_get_expr", "pg_get_expr_ext", momentary=True)
-def expression(moment: Moment, text: str, relation: int, is_pretty: int = 0) -> str:
+def expression(moment: StatementContext, text: str, relation: int, is_pretty: int = 0) -> str:
     seen = seen_at(moment)
     table = seen.catalog.find(relation)
-    return written.node(seen, table if isinstance(table, Table) else None, text, is_pretty=bool(is_pretty))
+    return ddl_text.node(seen, table if isinstance(table, Table) else None, text, is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_indexdef", momentary=True)
-def index(moment: Moment, number: int) -> str | None:
-    return written.index(seen_at(moment), number)
+def index(moment: StatementContext, number: int) -> str | None:
+    return ddl_text.index(seen_at(moment), number)
 
 
 @LIBRARY.scalar("pg_get_indexdef_ext", momentary=True)
-def index_or_column(moment: Moment, number: int, column: int, is_pretty: int) -> str | None:
+def index_or_column(moment: StatementContext, number: int, column: int, is_pretty: int) -> str | None:
     """All of it for column 0."""
     if column:
-        return written.index_column(seen_at(moment), number, column, is_pretty=bool(is_pretty))
-    return written.index(seen_at(moment), number, is_pretty=bool(is_pretty))
+        return ddl_text.index_column(seen_at(moment), number, column, is_pretty=bool(is_pretty))
+    return ddl_text.index(seen_at(moment), number, is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_constraintdef", momentary=True)
-def constraint(moment: Moment, number: int) -> str | None:
-    return written.constraint(seen_at(moment), number)
+def constraint(moment: StatementContext, number: int) -> str | None:
+    return ddl_text.constraint(seen_at(moment), number)
 
 
 @LIBRARY.scalar("pg_get_constraintdef_ext", momentary=True)
-def constraint_for_people(moment: Moment, number: int, is_pretty: int) -> str | None:
-    return written.constraint(seen_at(moment), number, is_pretty=bool(is_pretty))
+def constraint_for_people(moment: StatementContext, number: int, is_pretty: int) -> str | None:
+    return ddl_text.constraint(seen_at(moment), number, is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_viewdef", "pg_get_viewdef_ext", momentary=True)
-def view(moment: Moment, number: int, is_pretty: int = 0) -> str | None:
+def view(moment: StatementContext, number: int, is_pretty: int = 0) -> str | None:
     seen = seen_at(moment)
     found = seen.catalog.find(number)
     if not isinstance(found, View | MaterializedView):
         return None
-    return written.query(seen, found.as_view(), is_pretty=bool(is_pretty))
+    return ddl_text.query(seen, found.as_view(), is_pretty=bool(is_pretty))
 
 
 @LIBRARY.scalar("pg_get_viewdef_wrap", momentary=True)
-def wrapped_view(moment: Moment, number: int, width: int) -> str | None:
+def wrapped_view(moment: StatementContext, number: int, width: int) -> str | None:
     if width:
         raise unsupported("pg_get_viewdef with a wrap column")
     return view(moment, number, is_pretty=1)
 
 
 @LIBRARY.scalar("pg_get_viewdef_name", "pg_get_viewdef_name_ext", momentary=True)
-def view_named(moment: Moment, name: str, is_pretty: int = 0) -> str | None:
-    return view(moment, wanted.relation(seen_at(moment), name), is_pretty)
+def view_named(moment: StatementContext, name: str, is_pretty: int = 0) -> str | None:
+    return view(moment, lookups.relation(seen_at(moment), name), is_pretty)
 
 
 @LIBRARY.scalar("pg_get_serial_sequence", momentary=True)
-def serial_sequence(moment: Moment, table: str, column: str) -> str | None:
+def serial_sequence(moment: StatementContext, table: str, column: str) -> str | None:
     """The sequence that belongs to a column."""
     seen = seen_at(moment)
-    relation = wanted.relation(seen, table)
-    found, number = seen.catalog.find(relation), wanted.column(seen, relation, column)
+    relation = lookups.relation(seen, table)
+    found, number = seen.catalog.find(relation), lookups.column(seen, relation, column)
     if not isinstance(found, Table):
         return None
     for each in seen.catalog.relations(found.schema):
@@ -188,7 +188,7 @@ def function_body(number: int) -> str | None:
 # --- descriptions ---------------------------------------------------------------------------------------------
 
 
-def _description(moment: Moment, number: int, table: int, column: int = 0) -> str | None:
+def _description(moment: StatementContext, number: int, table: int, column: int = 0) -> str | None:
     """What COMMENT has said about an object; it is known by the system table that it stands in, and its number."""
     for row in descriptions_of(seen_at(moment), number):
         if (row["classoid"], row.get("objsubid", 0)) == (table, column):
@@ -197,13 +197,13 @@ def _description(moment: Moment, number: int, table: int, column: int = 0) -> st
 
 
 @LIBRARY.scalar("obj_description(oid)", "obj_description(oid,name)", momentary=True)
-def object_description(moment: Moment, number: int, table: str = "pg_class") -> str | None:
+def object_description(moment: StatementContext, number: int, table: str = "pg_class") -> str | None:
     found = system_relation(PG_CATALOG, table)
     return _description(moment, number, found.oid) if found is not None else None
 
 
 @LIBRARY.scalar("col_description(oid,int4)", momentary=True)
-def column_description(moment: Moment, number: int, column: int) -> str | None:
+def column_description(moment: StatementContext, number: int, column: int) -> str | None:
     return _description(moment, number, PG_CLASS, column)
 
 
@@ -227,14 +227,14 @@ LIBRARY.inline(
 
 
 @LIBRARY.scalar("row_security_active", "row_security_active_name", momentary=True)
-def has_policies(moment: Moment, table: int | str) -> int:
+def has_policies(moment: StatementContext, table: int | str) -> int:
     if isinstance(table, str):
-        wanted.relation(seen_at(moment), table)
+        lookups.relation(seen_at(moment), table)
     return 0
 
 
 @LIBRARY.scalar("pg_relation_is_publishable", momentary=True)
-def is_publishable(moment: Moment, number: int) -> int | None:
+def is_publishable(moment: StatementContext, number: int) -> int | None:
     """By its kind; there are no publications."""
     seen = seen_at(moment)
     name = relation_name(seen, number)

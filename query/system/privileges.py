@@ -11,12 +11,12 @@ from itertools import product
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Database, EnumType, Function, Index, Role, Schema, Sequence, Table, View
 from query.catalog.privileges import is_member, on_column, refuse_predefined, rights_of
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Scalar
-from query.system import wanted
+from query.system import lookups
 from query.system.access_lists import holds
-from query.system.library import Seen, seen_at
+from query.system.library import CatalogContext, seen_at
 from query.system.names import INFORMATION_SCHEMA_OID, relation_name
 from query.system.references import find as find_reference
 
@@ -45,15 +45,15 @@ class Kind:
     """A kind of objects with privileges."""
 
     letters: dict[str, str]
-    find: Callable[[Seen, str], int]
+    find: Callable[[CatalogContext, str], int]
     """The number that a name means; raises `SqlError` if there is none."""
-    exists: Callable[[Seen, int], bool]
+    exists: Callable[[CatalogContext, int], bool]
 
 
 # --- who ------------------------------------------------------------------------------------------------------
 
 
-def _role(seen: Seen, who: str | int) -> Role | None:
+def _role(seen: CatalogContext, who: str | int) -> Role | None:
     """Whose privileges are asked for; None: what everybody has."""
     if isinstance(who, int):
         found = seen.catalog.find(who)
@@ -82,8 +82,8 @@ def letters_of(privileges: str, known: dict[str, str]) -> list[tuple[str, bool]]
 # --- what -----------------------------------------------------------------------------------------------------
 
 
-def _reference(type_: int, what: str, sqlstate: str) -> Callable[[Seen, str], int]:
-    def find(seen: Seen, name: str) -> int:
+def _reference(type_: int, what: str, sqlstate: str) -> Callable[[CatalogContext, str], int]:
+    def find(seen: CatalogContext, name: str) -> int:
         number = find_reference(seen, type_, name)
         if number is None:
             raise SqlError(sqlstate, f'{what} "{name}" does not exist')
@@ -92,33 +92,33 @@ def _reference(type_: int, what: str, sqlstate: str) -> Callable[[Seen, str], in
     return find
 
 
-def _is_relation(seen: Seen, number: int) -> bool:
+def _is_relation(seen: CatalogContext, number: int) -> bool:
     return relation_name(seen, number) is not None
 
 
 KINDS = {
-    "table": Kind(OF_TABLES | {"rule": ""}, wanted.relation, _is_relation),
-    "any_column": Kind(OF_COLUMNS, wanted.relation, _is_relation),
-    "sequence": Kind({"usage": "U", "select": "r", "update": "w"}, wanted.relation, _is_relation),
+    "table": Kind(OF_TABLES | {"rule": ""}, lookups.relation, _is_relation),
+    "any_column": Kind(OF_COLUMNS, lookups.relation, _is_relation),
+    "sequence": Kind({"usage": "U", "select": "r", "update": "w"}, lookups.relation, _is_relation),
     "schema": Kind(
         {"usage": "U", "create": "C"},
-        wanted.schema,
+        lookups.schema,
         lambda seen, number: number == INFORMATION_SCHEMA_OID or isinstance(seen.catalog.find(number), Schema),
     ),
     "database": Kind(
         {"create": "C", "connect": "c", "temporary": "T", "temp": "T"},
-        wanted.database,
+        lookups.database,
         lambda seen, number: isinstance(seen.catalog.find(number), Database),
     ),
     "function": Kind({"execute": "X"}, _reference(2202, "function", "42883"), lambda seen, number: True),
     "type": Kind({"usage": "U"}, _reference(2206, "type", "42704"), lambda seen, number: True),
-    "language": Kind({"usage": "U"}, wanted.language, lambda seen, number: True),
-    "tablespace": Kind({"create": "C"}, wanted.tablespace, lambda seen, number: True),
+    "language": Kind({"usage": "U"}, lookups.language, lambda seen, number: True),
+    "tablespace": Kind({"create": "C"}, lookups.tablespace, lambda seen, number: True),
 }
 """By the name in the functions' names."""
 
 
-def may(seen: Seen, role: Role | None, number: int, letter: str, *, grantable: bool = False) -> bool:
+def may(seen: CatalogContext, role: Role | None, number: int, letter: str, *, grantable: bool = False) -> bool:
     """Whether somebody has a privilege for an object, PostgreSQL's own objects among them."""
     found = seen.catalog.find(number)
     if isinstance(found, Database | Schema | Table | View | Sequence | EnumType | Function):
@@ -131,7 +131,7 @@ def may(seen: Seen, role: Role | None, number: int, letter: str, *, grantable: b
 
 
 def _asked(kind: Kind, *, has_role: bool) -> Callable[..., int | None]:
-    def has(moment: Moment, *arguments: str | int) -> int | None:
+    def has(moment: StatementContext, *arguments: str | int) -> int | None:
         seen = seen_at(moment)
         role = _role(seen, arguments[0]) if has_role else seen.role
         what, privileges = arguments[-2:]
@@ -166,12 +166,12 @@ for (_name, _kind), _who, _what in product(KINDS.items(), ("name_", "id_", ""), 
 def _asked_of_column(*, has_role: bool) -> Callable[..., int | None]:
     """Those of a table are those of each of its columns, too."""
 
-    def has(moment: Moment, *arguments: str | int) -> int | None:
+    def has(moment: StatementContext, *arguments: str | int) -> int | None:
         seen = seen_at(moment)
         role = _role(seen, arguments[0]) if has_role else seen.role
         what, column, privileges = arguments[-3:]
-        number = what if isinstance(what, int) else wanted.relation(seen, what)
-        of, letters = wanted.column(seen, number, column), letters_of(str(privileges), OF_COLUMNS)
+        number = what if isinstance(what, int) else lookups.relation(seen, what)
+        of, letters = lookups.column(seen, number, column), letters_of(str(privileges), OF_COLUMNS)
         if of is None:
             return None
         if of > 0:
@@ -188,7 +188,7 @@ for _who, _what, _column in product(("name_", "id_", ""), ("name", "id"), ("name
 
 
 def _has_role(*, has_role: bool) -> Callable[..., int]:
-    def has(moment: Moment, *arguments: str | int) -> int:
+    def has(moment: StatementContext, *arguments: str | int) -> int:
         seen = seen_at(moment)
         if "public" in arguments[:-1]:
             raise SqlError("42704", 'role "public" does not exist')

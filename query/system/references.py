@@ -12,13 +12,13 @@ from typing import Protocol
 from mesh.dataclass import dataclass
 from query import types
 from query.catalog.definitions import EnumType, Role
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.parse.dotted_names import parts_of
 from query.parse.written import quoted
 from query.resolution.tables import table
 from query.resolution.types import format_type
-from query.system.library import Seen, seen_at, system_records
+from query.system.library import CatalogContext, seen_at, system_records
 from query.system.names import (
     find_relation,
     find_type,
@@ -31,12 +31,12 @@ from query.system.routine_names import is_visible, named_with, routines_named, s
 from query.types import Value
 from query.values.array_form import unpack
 
-Write = Callable[[Seen, int], str]
-Find = Callable[[Seen, str], int | None]
+Write = Callable[[CatalogContext, int], str]
+Find = Callable[[CatalogContext, str], int | None]
 
 
 class Enums(Protocol):
-    """Looks up a session's enum types. `query.session.enum_types.SessionEnums` implements it."""
+    """Looks up a session's enum types. `query.session.services.enum_types.SessionEnums` implements it."""
 
     def find(self, type_: int, *, newest: bool) -> EnumType | None: ...
 
@@ -56,11 +56,11 @@ class Reference:
 def _names_in(system_table: str, column: str) -> tuple[Write, Find]:
     """Of objects that are the same in every database."""
 
-    def write(seen: Seen, number: int) -> str:
+    def write(seen: CatalogContext, number: int) -> str:
         found = next(system_records(system_table, number), None)
         return str(number) if found is None else quoted(str(found[column]))
 
-    def find(seen: Seen, text: str) -> int | None:
+    def find(seen: CatalogContext, text: str) -> int | None:
         name = parts_of(text)[-1]
         return next((_number(each) for each in system_records(system_table) if each[column] == name), None)
 
@@ -76,7 +76,7 @@ def _number(record: dict[str, Value]) -> int:
 # --- functions and operators ----------------------------------------------------------------------------------
 
 
-def _write_function(seen: Seen, number: int) -> str:
+def _write_function(seen: CatalogContext, number: int) -> str:
     """With the schema where the name alone would not tell which of several is meant."""
     if (own := named_with(seen, number)) is not None:
         return shown_name(seen, own)
@@ -87,7 +87,7 @@ def _write_function(seen: Seen, number: int) -> str:
     return name if len(table("functions").lines(str(found["proname"]))) <= 1 else f"pg_catalog.{name}"
 
 
-def _find_function(seen: Seen, text: str) -> int | None:
+def _find_function(seen: CatalogContext, text: str) -> int | None:
     name = parts_of(text)[-1]
     found = [each.oid for each in routines_named(seen, parts_of(text))]
     if not found or len(parts_of(text)) == 1:
@@ -105,7 +105,7 @@ def _internal_functions(name: str) -> tuple[int, ...]:
     return tuple(_number(each) for each in system_records("pg_proc") if each["proname"] == name)
 
 
-def _write_signature(seen: Seen, number: int) -> str:
+def _write_signature(seen: CatalogContext, number: int) -> str:
     if (own := named_with(seen, number)) is not None:
         return shown_signature(seen, own)
     found = next(system_records("pg_proc", number), None)
@@ -115,7 +115,7 @@ def _write_signature(seen: Seen, number: int) -> str:
     return f"{quoted(str(found['proname']))}({','.join(types_)})"
 
 
-def _find_signature(seen: Seen, text: str) -> int | None:
+def _find_signature(seen: CatalogContext, text: str) -> int | None:
     name, bracket, arguments = text.rstrip().removesuffix(")").partition("(")
     if not bracket:
         raise SqlError("22P02", "expected a left parenthesis")
@@ -129,7 +129,7 @@ def _find_signature(seen: Seen, text: str) -> int | None:
     return next((_number(each) for each in records if unpack(each["proargtypes"])[1] == wanted), None)
 
 
-def _write_operator(seen: Seen, number: int) -> str:
+def _write_operator(seen: CatalogContext, number: int) -> str:
     found = next(system_records("pg_operator", number), None)
     if found is None:
         return str(number)
@@ -138,7 +138,7 @@ def _write_operator(seen: Seen, number: int) -> str:
     return name if is_only else f"pg_catalog.{name}"
 
 
-def _write_operator_signature(seen: Seen, number: int) -> str:
+def _write_operator_signature(seen: CatalogContext, number: int) -> str:
     found = next(system_records("pg_operator", number), None)
     if found is None:
         return str(number)
@@ -147,7 +147,7 @@ def _write_operator_signature(seen: Seen, number: int) -> str:
     return f"{found['oprname']!s}({','.join(told)})"
 
 
-def _find_operator(seen: Seen, text: str) -> int | None:
+def _find_operator(seen: CatalogContext, text: str) -> int | None:
     name = text.strip().rpartition(".")[2]
     found = [_number(each) for each in system_records("pg_operator") if each["oprname"] == name]
     if len(found) > 1:
@@ -155,7 +155,7 @@ def _find_operator(seen: Seen, text: str) -> int | None:
     return found[0] if found else None
 
 
-def _find_operator_signature(seen: Seen, text: str) -> int | None:
+def _find_operator_signature(seen: CatalogContext, text: str) -> int | None:
     name, bracket, arguments = text.rstrip().removesuffix(")").partition("(")
     if not bracket:
         raise SqlError("22P02", "expected a left parenthesis")
@@ -171,22 +171,22 @@ def _find_operator_signature(seen: Seen, text: str) -> int | None:
 # --- what a database has of its own ---------------------------------------------------------------------------
 
 
-def _write_role(seen: Seen, number: int) -> str:
+def _write_role(seen: CatalogContext, number: int) -> str:
     found = seen.catalog.find(number)
     return quoted(found.name) if isinstance(found, Role) else str(number)
 
 
-def _find_role(seen: Seen, text: str) -> int | None:
+def _find_role(seen: CatalogContext, text: str) -> int | None:
     role = seen.catalog.role(parts_of(text)[-1])
     return None if role is None else role.oid
 
 
-def _write_type(seen: Seen, number: int) -> str:
+def _write_type(seen: CatalogContext, number: int) -> str:
     name = shown_type(seen, number)
     return str(number) if name == "???" else name
 
 
-def _write_schema(seen: Seen, number: int) -> str:
+def _write_schema(seen: CatalogContext, number: int) -> str:
     name = schema_name(seen, number)
     return str(number) if name is None else quoted(name)
 
@@ -214,12 +214,12 @@ REFERENCES = {
 """By type."""
 
 
-def write(seen: Seen, type_: int, number: int) -> str:
+def write(seen: CatalogContext, type_: int, number: int) -> str:
     """What a value of a reg… type looks like."""
     return REFERENCES[type_].write(seen, number) if number else "-"
 
 
-def find(seen: Seen, type_: int, text: str) -> int | None:
+def find(seen: CatalogContext, type_: int, text: str) -> int | None:
     """What `to_regclass` and its like give: None if there is no such object."""
     if text == "-":
         return 0
@@ -230,7 +230,7 @@ def find(seen: Seen, type_: int, text: str) -> int | None:
     return int(digits)
 
 
-def read(seen: Seen, type_: int, text: str) -> int:
+def read(seen: CatalogContext, type_: int, text: str) -> int:
     """The value that a text means.
 
     Raises:
@@ -252,7 +252,7 @@ class SessionObjects:
         enums: Finds the session's enum types.
     """
 
-    def __init__(self, moment: Callable[[], Callable[[], Moment] | None], enums: Enums) -> None:
+    def __init__(self, moment: Callable[[], Callable[[], StatementContext] | None], enums: Enums) -> None:
         self._moment = moment
         self._enums = enums
 
@@ -262,7 +262,7 @@ class SessionObjects:
     def is_new_label(self, type_: int, key: bytes) -> bool:
         return self._enums.is_new_label(type_, key)
 
-    def _seen(self) -> Seen:
+    def _seen(self) -> CatalogContext:
         present = self._moment()
         assert present is not None, "a session that is gone asks for nothing"
         return seen_at(present())

@@ -26,9 +26,9 @@ from query.defining.shard_values import shard_options
 from query.resolution.system_rows import SystemRelation, system_relation_with, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA, OF_A_SEQUENCE
 from query.resolution.types import type_of
-from query.system import written
+from query.system import ddl_text
 from query.system.access_lists import access_list, access_list_of_column
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.system.names import INFORMATION_SCHEMA_OID, PG_CATALOG_OID, ROW_TYPE
 from query.system.types import type_facts
 from query.system.unbuilt_indexes import class_columns
@@ -51,12 +51,12 @@ def default_number(table: Table, column: Column) -> int:
     return (table.oid * 2048 + column.number) % 2**32
 
 
-def tables_of_default(seen: Seen, number: int) -> range:
+def tables_of_default(seen: CatalogContext, number: int) -> range:
     """The numbers of those tables of which a default could have this one."""
     return range(number // 2048, max(seen.catalog.objects) + 1, 2**32 // 2048)
 
 
-def has_triggers(seen: Seen, table: Table) -> int:
+def has_triggers(seen: CatalogContext, table: Table) -> int:
     """What PostgreSQL has triggers for: psql looks for foreign keys only where there are some."""
     is_deferred = any(key.deferrable for key in table.keys)
     has_own = table.foreign_keys or seen.catalog.triggers(table.oid)
@@ -66,7 +66,7 @@ def has_triggers(seen: Seen, table: Table) -> int:
 # --- pg_class -------------------------------------------------------------------------------------------------
 
 
-def _class(seen: Seen, relation: Relation) -> Record:
+def _class(seen: CatalogContext, relation: Relation) -> Record:
     found: Record = USUAL | {"oid": relation.oid, "relname": relation.name, "relnamespace": relation.schema}
     if seen.catalog.schema_of(relation).name == PG_TEMP:
         found["relpersistence"] = "t"
@@ -111,7 +111,7 @@ def _class_of_key(table: Table, key: Key) -> Record:
     }
 
 
-def _class_of_system(seen: Seen, relation: SystemRelation) -> Record:
+def _class_of_system(seen: CatalogContext, relation: SystemRelation) -> Record:
     is_table = relation.kind == "r"
     return USUAL | {
         "oid": relation.oid,
@@ -127,7 +127,7 @@ def _class_of_system(seen: Seen, relation: SystemRelation) -> Record:
 
 
 @TABLES.table("pg_class")
-def classes(seen: Seen) -> Iterator[Record]:
+def classes(seen: CatalogContext) -> Iterator[Record]:
     for relation in seen.catalog.everything(seen.database.oid):
         yield _class(seen, relation)
         if isinstance(relation, Table):
@@ -136,7 +136,7 @@ def classes(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_class", "oid")
-def class_with(seen: Seen, number: int) -> Iterator[Record]:
+def class_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     if isinstance(found, Table | View | Index | Sequence):
         yield _class(seen, found)
@@ -167,7 +167,7 @@ def _attribute(relation: int, number: int, name: str, type_: int, typmod: int = 
     }
 
 
-def _of_table(seen: Seen, table: Table) -> Iterator[Record]:
+def _of_table(seen: CatalogContext, table: Table) -> Iterator[Record]:
     for column in table.columns:
         if not column.is_visible:
             name = f"........pg.dropped.{column.number}........"
@@ -188,10 +188,10 @@ def _of_key(table: Table, key: Key) -> Iterator[Record]:
         yield _attribute(key.oid, place, column.name, column.type, column.typmod)
 
 
-def _of_index(seen: Seen, index: Index) -> Iterator[Record]:
+def _of_index(seen: CatalogContext, index: Index) -> Iterator[Record]:
     table = seen.catalog.table(index.table)
     for place, (part, name) in enumerate(zip(index.parts, index_columns(table, index.parts), strict=True), 1):
-        yield _attribute(index.oid, place, name, *written.part_type(seen, table, part))
+        yield _attribute(index.oid, place, name, *ddl_text.part_type(seen, table, part))
 
 
 def _of_system(relation: SystemRelation) -> Iterator[Record]:
@@ -199,7 +199,7 @@ def _of_system(relation: SystemRelation) -> Iterator[Record]:
         yield _attribute(relation.oid, place, column.name, column.type) | {"attnotnull": int(column.not_null)}
 
 
-def _attributes(seen: Seen, relation: Relation) -> Iterator[Record]:
+def _attributes(seen: CatalogContext, relation: Relation) -> Iterator[Record]:
     match relation:
         case Table():
             return _of_table(seen, relation)
@@ -216,7 +216,7 @@ def _attributes(seen: Seen, relation: Relation) -> Iterator[Record]:
 
 
 @TABLES.table("pg_attribute")
-def attributes(seen: Seen) -> Iterator[Record]:
+def attributes(seen: CatalogContext) -> Iterator[Record]:
     for relation in seen.catalog.everything(seen.database.oid):
         yield from _attributes(seen, relation)
         if isinstance(relation, Table):
@@ -227,7 +227,7 @@ def attributes(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_attribute", "attrelid")
-def attributes_of(seen: Seen, number: int) -> Iterator[Record]:
+def attributes_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     if isinstance(found, Table | View | Index | Sequence):
         yield from _attributes(seen, found)
@@ -247,18 +247,18 @@ def _defaults(table: Table) -> Iterator[Record]:
     for column in table.columns:
         if (column.default or column.generated) and column.is_visible:
             number = default_number(table, column)
-            yield {"oid": number, "adrelid": table.oid, "adnum": column.number, "adbin": written.default_node(column)}
+            yield {"oid": number, "adrelid": table.oid, "adnum": column.number, "adbin": ddl_text.default_node(column)}
 
 
 @TABLES.table("pg_attrdef")
-def defaults(seen: Seen) -> Iterator[Record]:
+def defaults(seen: CatalogContext) -> Iterator[Record]:
     for relation in seen.catalog.everything(seen.database.oid):
         if isinstance(relation, Table):
             yield from _defaults(relation)
 
 
 @TABLES.found_by("pg_attrdef", "adrelid")
-def defaults_of(seen: Seen, number: int) -> Iterator[Record]:
+def defaults_of(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     return _defaults(found) if isinstance(found, Table) else iter(())
 
@@ -277,13 +277,13 @@ def _sequence(sequence: Sequence) -> Record:
 
 
 @TABLES.table("pg_sequence")
-def sequences(seen: Seen) -> Iterator[Record]:
+def sequences(seen: CatalogContext) -> Iterator[Record]:
     for relation in seen.catalog.everything(seen.database.oid):
         if isinstance(relation, Sequence):
             yield _sequence(relation)
 
 
 @TABLES.found_by("pg_sequence", "seqrelid")
-def sequence_with(seen: Seen, number: int) -> Iterator[Record]:
+def sequence_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     return iter((_sequence(found),)) if isinstance(found, Sequence) else iter(())

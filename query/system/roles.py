@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from query.catalog.definitions import Role
 from query.errors import SqlError
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.values.array_form import listed
 
 TABLES = SystemTables()
@@ -36,36 +36,36 @@ def _settings(role: Role) -> bytes | None:
     return listed([f"{name}={value}" for name, value in role.settings]) if role.settings else None
 
 
-def _require_superuser(seen: Seen, table: str) -> None:
+def _require_superuser(seen: CatalogContext, table: str) -> None:
     if "s" not in seen.role.attributes:
         raise SqlError("42501", f"permission denied for table {table}")
 
 
 @TABLES.table("pg_authid")
-def authorizations(seen: Seen) -> Iterator[Record]:
+def authorizations(seen: CatalogContext) -> Iterator[Record]:
     _require_superuser(seen, "pg_authid")
     return (_attributes(role) | {"rolpassword": role.password or None} for role in seen.catalog.roles())
 
 
 @TABLES.table("pg_auth_members")
-def members(seen: Seen) -> Iterator[Record]:
+def members(seen: CatalogContext) -> Iterator[Record]:
     for role in seen.catalog.roles():
         for group in role.member_of:
             yield {"roleid": group, "member": role.oid, "grantor": seen.database.owner}
 
 
 @TABLES.table("pg_roles")
-def roles(seen: Seen) -> Iterator[Record]:
+def roles(seen: CatalogContext) -> Iterator[Record]:
     for role in seen.catalog.roles():
         yield _attributes(role) | {"rolpassword": HIDDEN, "rolconfig": _settings(role)}
 
 
 @TABLES.found_by("pg_roles", "oid")
-def role_with(seen: Seen, number: int) -> Iterator[Record]:
+def role_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     return (role for role in roles(seen) if role["oid"] == number)
 
 
-def _users(seen: Seen) -> Iterator[tuple[Role, Record]]:
+def _users(seen: CatalogContext) -> Iterator[tuple[Role, Record]]:
     for role in seen.catalog.roles():
         if "l" in role.attributes:
             yield (
@@ -83,18 +83,18 @@ def _users(seen: Seen) -> Iterator[tuple[Role, Record]]:
 
 
 @TABLES.table("pg_user")
-def users(seen: Seen) -> Iterator[Record]:
+def users(seen: CatalogContext) -> Iterator[Record]:
     return (user | {"passwd": HIDDEN} for _, user in _users(seen))
 
 
 @TABLES.table("pg_shadow")
-def passwords(seen: Seen) -> Iterator[Record]:
+def passwords(seen: CatalogContext) -> Iterator[Record]:
     _require_superuser(seen, "pg_shadow")
     return (user | {"passwd": role.password or None} for role, user in _users(seen))
 
 
 @TABLES.table("pg_group")
-def groups(seen: Seen) -> Iterator[Record]:
+def groups(seen: CatalogContext) -> Iterator[Record]:
     for role in seen.catalog.roles():
         if "l" not in role.attributes:
             members_ = [each.oid for each in seen.catalog.roles() if role.oid in each.member_of]
@@ -102,5 +102,5 @@ def groups(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_db_role_setting")
-def settings_of_roles(seen: Seen) -> Iterator[Record]:
+def settings_of_roles(seen: CatalogContext) -> Iterator[Record]:
     return ({"setrole": role.oid, "setconfig": _settings(role)} for role in seen.catalog.roles() if role.settings)

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 
 from query.catalog.definitions import Function, FunctionParameter
 from query.context.parameters import LISTS, listed
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import unsupported
 from query.functions.library import Library
 from query.parse.written import quoted
-from query.system import written
-from query.system.library import Record, Seen, seen_at
+from query.system import ddl_text
+from query.system.library import CatalogContext, Record, seen_at
 from query.system.names import shown_type
 from query.system.routine_names import full_name, is_visible, routine_with
 from query.system.routines import default_of, settings_of
@@ -25,38 +25,38 @@ LIBRARY = Library()
 MODES = {"i": "", "o": "OUT", "b": "INOUT", "v": "VARIADIC", "t": ""}
 
 
-def _other(seen: Seen, oid: int) -> Record | None:
+def _other(seen: CatalogContext, oid: int) -> Record | None:
     """Return the row of a built-in function, or of an extension's."""
     found = next(iter(function_with(seen, oid)), None)
     return None if found is None else dict.fromkeys(("proallargtypes", "proargnames", "proargmodes")) | found
 
 
-def _parameter(seen: Seen, parameter: FunctionParameter, *, with_default: bool) -> str:
+def _parameter(seen: CatalogContext, parameter: FunctionParameter, *, with_default: bool) -> str:
     words = [MODES[parameter.mode], parameter.name and quoted(parameter.name), shown_type(seen, parameter.type)]
     if with_default and parameter.default:
         words.append(f"DEFAULT {default_of(seen, parameter)}")
     return " ".join(filter(None, words))
 
 
-def _arguments(seen: Seen, oid: int, *, with_defaults: bool) -> str | None:
+def _arguments(seen: CatalogContext, oid: int, *, with_defaults: bool) -> str | None:
     if (function := routine_with(seen, oid)) is None:
-        return None if (found := _other(seen, oid)) is None else written.arguments(found)
+        return None if (found := _other(seen, oid)) is None else ddl_text.arguments(found)
     parameters = (each for each in function.parameters if each.mode != "t")
     return ", ".join(_parameter(seen, each, with_default=with_defaults) for each in parameters)
 
 
 @LIBRARY.scalar("pg_get_function_arguments", momentary=True)
-def arguments(moment: Moment, oid: int) -> str | None:
+def arguments(moment: StatementContext, oid: int) -> str | None:
     return _arguments(seen_at(moment), oid, with_defaults=True)
 
 
 @LIBRARY.scalar("pg_get_function_identity_arguments", momentary=True)
-def identity_arguments(moment: Moment, oid: int) -> str | None:
+def identity_arguments(moment: StatementContext, oid: int) -> str | None:
     return _arguments(seen_at(moment), oid, with_defaults=False)
 
 
 @LIBRARY.scalar("pg_get_function_arg_default", momentary=True)
-def argument_default(moment: Moment, oid: int, number: int) -> str | None:
+def argument_default(moment: StatementContext, oid: int, number: int) -> str | None:
     seen = seen_at(moment)
     function = routine_with(seen, oid)
     if function is None or not 1 <= number <= len(function.parameters) or not function.parameters[number - 1].default:
@@ -65,7 +65,7 @@ def argument_default(moment: Moment, oid: int, number: int) -> str | None:
 
 
 @LIBRARY.scalar("pg_get_function_result", momentary=True)
-def result(moment: Moment, oid: int) -> str | None:
+def result(moment: StatementContext, oid: int) -> str | None:
     seen = seen_at(moment)
     function = routine_with(seen, oid)
     if function is not None and (columns := [each for each in function.parameters if each.mode == "t"]):
@@ -77,7 +77,7 @@ def result(moment: Moment, oid: int) -> str | None:
 
 
 @LIBRARY.scalar("pg_function_is_visible", momentary=True)
-def function_is_visible(moment: Moment, oid: int) -> int | None:
+def function_is_visible(moment: StatementContext, oid: int) -> int | None:
     seen = seen_at(moment)
     if (function := routine_with(seen, oid)) is not None:
         return int(is_visible(seen, function))
@@ -88,7 +88,7 @@ def function_is_visible(moment: Moment, oid: int) -> int | None:
 
 
 @LIBRARY.scalar("pg_get_functiondef", momentary=True)
-def definition(moment: Moment, oid: int) -> str | None:
+def definition(moment: StatementContext, oid: int) -> str | None:
     seen = seen_at(moment)
     if (function := routine_with(seen, oid)) is None:
         if _other(seen, oid) is not None:

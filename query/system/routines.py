@@ -12,9 +12,9 @@ from query.catalog.definitions import PUBLIC, ROW_TYPE, Function, FunctionParame
 from query.catalog.privileges import rights_of
 from query.context.parameter_values import parameter_named
 from query.resolution.types import type_of
-from query.system import written
+from query.system import ddl_text
 from query.system.access_lists import access_list, all_grants, holds
-from query.system.library import Record, Seen, SystemTables, system_records
+from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.names import relation_name
 from query.system.routine_names import routine_with
 from query.system.standard_tables import NO, YES, described_type, place
@@ -28,7 +28,7 @@ MODES = {"i": "IN", "v": "IN", "b": "INOUT", "o": "OUT", "t": "OUT"}
 
 
 @TABLES.table("pg_language")
-def languages(seen: Seen) -> Iterator[Record]:
+def languages(seen: CatalogContext) -> Iterator[Record]:
     yield from system_records("pg_language")
     handlers: Record = {"lanplcallfoid": 13560, "laninline": 13561, "lanvalidator": 13562}  # psql's \dL tests one
     yield handlers | {
@@ -40,7 +40,7 @@ def languages(seen: Seen) -> Iterator[Record]:
     }
 
 
-def _routines(seen: Seen) -> Iterator[Function]:
+def _routines(seen: CatalogContext) -> Iterator[Function]:
     for schema in seen.catalog.schemas(seen.database.oid):
         yield from seen.catalog.functions(schema.oid)
 
@@ -50,13 +50,13 @@ def settings_of(function: Function) -> list[tuple[str, str]]:
     return [(getattr(parameter_named(name), "name", name), value) for name, value in function.settings]
 
 
-def default_of(seen: Seen, parameter: FunctionParameter) -> str:
+def default_of(seen: CatalogContext, parameter: FunctionParameter) -> str:
     """Spell a parameter's default."""
     is_row = parameter.type >= ROW_TYPE
-    return written.node(seen, None, parameter.default if is_row else f"{{{parameter.type} -1}} {parameter.default}")
+    return ddl_text.node(seen, None, parameter.default if is_row else f"{{{parameter.type} -1}} {parameter.default}")
 
 
-def _record(seen: Seen, function: Function) -> Record:
+def _record(seen: CatalogContext, function: Function) -> Record:
     parameters, inputs = function.parameters, function.inputs
     defaults = [each.default for each in inputs if each.default]
     has_modes = any(each.mode != "i" for each in parameters)
@@ -92,7 +92,7 @@ def _record(seen: Seen, function: Function) -> Record:
     }
 
 
-def function_rows(seen: Seen, oid: int | None = None) -> Iterator[Record]:
+def function_rows(seen: CatalogContext, oid: int | None = None) -> Iterator[Record]:
     """Yield the rows of `pg_proc`: all, or the one with this oid."""
     functions = _routines(seen) if oid is None else filter(None, [routine_with(seen, oid)])
     return (_record(seen, function) for function in functions)
@@ -101,24 +101,24 @@ def function_rows(seen: Seen, oid: int | None = None) -> Iterator[Record]:
 # --- information_schema ---------------------------------------------------------------------------------------
 
 
-def _usable(seen: Seen) -> Iterator[Function]:
+def _usable(seen: CatalogContext) -> Iterator[Function]:
     return (each for each in _routines(seen) if holds(seen.catalog, seen.role, each, "X"))
 
 
-def _is_owner(seen: Seen, function: Function) -> bool:
+def _is_owner(seen: CatalogContext, function: Function) -> bool:
     rights = rights_of(seen.catalog, seen.role)
     return rights.is_superuser or function.owner in rights.roles
 
 
-def _specific(seen: Seen, function: Function) -> Record:
+def _specific(seen: CatalogContext, function: Function) -> Record:
     return place(seen, seen.catalog.schema_of(function).name, f"{function.name}_{function.oid}", "specific")
 
 
-def _identity(seen: Seen, function: Function) -> Record:
+def _identity(seen: CatalogContext, function: Function) -> Record:
     return _specific(seen, function) | place(seen, seen.catalog.schema_of(function).name, function.name, "routine")
 
 
-def _type(seen: Seen, type_: int, prefix: str = "") -> Record:
+def _type(seen: CatalogContext, type_: int, prefix: str = "") -> Record:
     if type_ >= ROW_TYPE:
         schema, name = relation_name(seen, type_ - ROW_TYPE) or (PG_CATALOG, "record")
         return place(seen, schema, name, f"{prefix}udt") | {"data_type": "USER-DEFINED"}
@@ -128,7 +128,7 @@ def _type(seen: Seen, type_: int, prefix: str = "") -> Record:
 
 
 @TABLES.table("routines")
-def routines(seen: Seen) -> Iterator[Record]:
+def routines(seen: CatalogContext) -> Iterator[Record]:
     for function in _usable(seen):
         yield {
             **_identity(seen, function),
@@ -151,7 +151,7 @@ def routines(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("parameters")
-def parameters(seen: Seen) -> Iterator[Record]:
+def parameters(seen: CatalogContext) -> Iterator[Record]:
     for function in _usable(seen):
         for number, each in enumerate(function.parameters, 1):
             yield {
@@ -168,7 +168,7 @@ def parameters(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("routine_privileges")
-def privileges(seen: Seen) -> Iterator[Record]:
+def privileges(seen: CatalogContext) -> Iterator[Record]:
     rights = rights_of(seen.catalog, seen.role)
     for function in _routines(seen):
         for grant in all_grants(function):

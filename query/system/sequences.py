@@ -6,7 +6,7 @@ Source: PostgreSQL 15, section 9.17; `sequence.c`.
 from __future__ import annotations
 
 from query.catalog.definitions import Sequence
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library
 from query.system.access_lists import holds
@@ -18,7 +18,7 @@ from query.types import Value
 LIBRARY = Library()
 
 
-def sequence_of(moment: Moment, number: int, letters: str) -> Sequence:
+def sequence_of(moment: StatementContext, number: int, letters: str) -> Sequence:
     """The sequence of this number, if the session has one of these privileges for it.
 
     Raises:
@@ -39,7 +39,7 @@ def sequence_of(moment: Moment, number: int, letters: str) -> Sequence:
 
 
 @LIBRARY.scalar("nextval_oid", momentary=True, constant=False)
-def next_value(moment: Moment, number: int) -> int:
+def next_value(moment: StatementContext, number: int) -> int:
     session = session_of(moment)
     usable = session.usable_sequences(moment.user)
     if number not in usable:
@@ -48,13 +48,13 @@ def next_value(moment: Moment, number: int) -> int:
 
 
 @LIBRARY.scalar("nextval_identity", momentary=True, constant=False)
-def next_identity(moment: Moment, number: int) -> int:
+def next_identity(moment: StatementContext, number: int) -> int:
     """The default of an identity column, for whoever may insert into its table. Nobody can call it by a name."""
     return session_of(moment).next_value(number)
 
 
 @LIBRARY.scalar("currval_oid", momentary=True, constant=False)
-def current_value(moment: Moment, number: int) -> int:
+def current_value(moment: StatementContext, number: int) -> int:
     found = sequence_of(moment, number, "Ur")
     value = session_of(moment).current_value(number)
     if value is None:
@@ -63,7 +63,7 @@ def current_value(moment: Moment, number: int) -> int:
 
 
 @LIBRARY.scalar("lastval", momentary=True, constant=False)
-def last_value(moment: Moment) -> int:
+def last_value(moment: StatementContext) -> int:
     number = session_of(moment).current_value(0)
     if number is None or seen_at(moment).catalog.find(number) is None:
         raise SqlError("55000", "lastval is not yet defined in this session")
@@ -71,7 +71,7 @@ def last_value(moment: Moment) -> int:
 
 
 @LIBRARY.scalar("setval_oid", "setval3_oid", momentary=True, constant=False)
-def set_value(moment: Moment, number: int, value: int, is_called: int = 1) -> int:
+def set_value(moment: StatementContext, number: int, value: int, is_called: int = 1) -> int:
     found = sequence_of(moment, number, "w")
     if not found.minimum <= value <= found.maximum:
         bounds = f"({found.minimum}..{found.maximum})"
@@ -80,14 +80,14 @@ def set_value(moment: Moment, number: int, value: int, is_called: int = 1) -> in
 
 
 @LIBRARY.scalar("pg_sequence_last_value", momentary=True)
-def last_value_of_all(moment: Moment, number: int) -> Value:
+def last_value_of_all(moment: StatementContext, number: int) -> Value:
     """Where it stands for all sessions; NULL while nobody has called it."""
     sequence_of(moment, number, "Ur")
     return session_of(moment).last_value(number)
 
 
 @LIBRARY.scalar("private_sequence_state", momentary=True)
-def private_state(moment: Moment, number: int, field: int) -> Value:
+def private_state(moment: StatementContext, number: int, field: int) -> Value:
     """Return `last_value` (0) or `is_called` (1) if the store does not have the current one. SQL cannot call this."""
     state = session_of(moment).private_sequence_state(number)
     return None if state is None else int(state[field])

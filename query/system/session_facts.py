@@ -9,11 +9,11 @@ from collections.abc import Iterable
 
 from query.catalog.catalog import PG_CATALOG, PG_TEMP
 from query.catalog.privileges import is_member
-from query.context.function_context import Surroundings
-from query.context.settings import Moment
+from query.context.function_context import FunctionContext
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library, Rows, Scalar
-from query.system.library import Seen, seen_at
+from query.system.library import CatalogContext, seen_at
 from query.system.names import schema_number
 from query.types import Value
 from query.values.array_form import listed
@@ -39,7 +39,7 @@ ALIASES = {
 }  # fmt: skip
 
 
-def session_of(moment: Moment) -> Surroundings:
+def session_of(moment: StatementContext) -> FunctionContext:
     """The session that calls."""
     assert moment.session is not None, "these functions are called by sessions alone"
     return moment.session
@@ -49,33 +49,33 @@ def session_of(moment: Moment) -> Surroundings:
 
 
 @LIBRARY.scalar("current_user", momentary=True)
-def current_user(moment: Moment) -> str:
+def current_user(moment: StatementContext) -> str:
     return moment.user
 
 
 @LIBRARY.scalar("session_user", momentary=True)
-def session_user(moment: Moment) -> str:
+def session_user(moment: StatementContext) -> str:
     return session_of(moment).parameter("session_authorization") or moment.user
 
 
 @LIBRARY.scalar("current_database", momentary=True)
-def current_database(moment: Moment) -> str:
+def current_database(moment: StatementContext) -> str:
     return moment.database
 
 
-def _schemas(moment: Moment) -> list[str]:
+def _schemas(moment: StatementContext) -> list[str]:
     """Those of the search path that there are."""
     seen = seen_at(moment)
     return [name for name in moment.search_path if schema_number(seen, name) is not None]
 
 
 @LIBRARY.scalar("current_schema", momentary=True)
-def current_schema(moment: Moment) -> str | None:
+def current_schema(moment: StatementContext) -> str | None:
     return next(iter(_schemas(moment)), None)
 
 
 @LIBRARY.scalar("current_schemas", momentary=True)
-def current_schemas(moment: Moment, with_implicit: int) -> bytes:
+def current_schemas(moment: StatementContext, with_implicit: int) -> bytes:
     found: list[Value] = [*_schemas(moment)]
     if with_implicit and PG_CATALOG not in found:
         found.insert(0, PG_CATALOG)
@@ -85,12 +85,12 @@ def current_schemas(moment: Moment, with_implicit: int) -> bytes:
 
 
 @LIBRARY.scalar("pg_backend_pid", momentary=True)
-def backend_pid(moment: Moment) -> int:
+def backend_pid(moment: StatementContext) -> int:
     return session_of(moment).process_number
 
 
 @LIBRARY.scalar("pgsql_version", momentary=True)
-def version(moment: Moment) -> str:
+def version(moment: StatementContext) -> str:
     """Clients read the number out of it."""
     return f"PostgreSQL {session_of(moment).parameter('server_version')}"
 
@@ -104,7 +104,7 @@ def no_address() -> None:
 
 
 @LIBRARY.scalar("show_config_by_name", momentary=True)
-def current_setting(moment: Moment, name: str) -> str:
+def current_setting(moment: StatementContext, name: str) -> str:
     found = session_of(moment).parameter(name)
     if found is None:
         raise SqlError("42704", f'unrecognized configuration parameter "{name}"')
@@ -112,12 +112,12 @@ def current_setting(moment: Moment, name: str) -> str:
 
 
 @LIBRARY.scalar("show_config_by_name_missing_ok", momentary=True)
-def current_setting_or_null(moment: Moment, name: str, missing_ok: int) -> str | None:
+def current_setting_or_null(moment: StatementContext, name: str, missing_ok: int) -> str | None:
     return session_of(moment).parameter(name) if missing_ok else current_setting(moment, name)
 
 
 @LIBRARY.scalar("set_config_by_name", strict=False, momentary=True, constant=False)
-def set_config(moment: Moment, name: str | None, value: str | None, is_local: int | None) -> str:
+def set_config(moment: StatementContext, name: str | None, value: str | None, is_local: int | None) -> str:
     if name is None:
         raise SqlError("22004", "SET requires parameter name")
     return session_of(moment).set_parameter(name, value, local=bool(is_local))
@@ -153,7 +153,7 @@ def is_replay_paused() -> int:
 
 
 @LIBRARY.scalar("pg_my_temp_schema", momentary=True)
-def temporary_schema(moment: Moment) -> int:
+def temporary_schema(moment: StatementContext) -> int:
     seen = seen_at(moment)
     found = seen.catalog.schema(seen.database.oid, PG_TEMP)
     return 0 if found is None else found.oid
@@ -163,32 +163,32 @@ LIBRARY.inline("''", "pg_tablespace_location")
 
 
 @LIBRARY.scalar("pg_sleep", momentary=True, constant=False)
-def sleep(moment: Moment, seconds: float) -> str:
+def sleep(moment: StatementContext, seconds: float) -> str:
     session_of(moment).pause(seconds)
     return ""
 
 
 @LIBRARY.scalar("pg_sleep_for(interval)", momentary=True, constant=False)
-def sleep_for(moment: Moment, duration: bytes) -> str:
+def sleep_for(moment: StatementContext, duration: bytes) -> str:
     total_us = int.from_bytes(duration[:16], "big") - 2**127  # the beginning of an interval's stored form
     return sleep(moment, total_us / 1e6)
 
 
 @LIBRARY.scalar("pg_cancel_backend", momentary=True, constant=False)
-def cancel(moment: Moment, number: int) -> int:
+def cancel(moment: StatementContext, number: int) -> int:
     """Whoever is that user, or a superuser, may."""
     what = "must be a member of the role whose query is being canceled or member of pg_signal_backend"
     return int(_seen_by_its_user(moment, number, what).session.cancel_other(number))
 
 
 @LIBRARY.scalar("pg_terminate_backend", momentary=True, constant=False)
-def terminate(moment: Moment, number: int, _timeout_ms: int) -> int:
+def terminate(moment: StatementContext, number: int, _timeout_ms: int) -> int:
     """It has ended when its client has been told."""
     what = "must be a member of the role whose process is being terminated or member of pg_signal_backend"
     return int(_seen_by_its_user(moment, number, what).session.end_other(number))
 
 
-def _seen_by_its_user(moment: Moment, number: int, refusal: str) -> Seen:
+def _seen_by_its_user(moment: StatementContext, number: int, refusal: str) -> CatalogContext:
     """Raises 42501 for whoever may not tell the session of this number what to do."""
     seen = seen_at(moment)
     owner = next((each.user for each in seen.session.activities() if each.process_number == number), seen.role.name)
@@ -204,14 +204,14 @@ def blocking_pids(number: int) -> bytes:
     return listed(())
 
 
-def lock_row(moment: Moment, table: int, row: int | None, stamp: int, strength: int, wait: str) -> bool:
+def lock_row(moment: StatementContext, table: int, row: int | None, stamp: int, strength: int, wait: str) -> bool:
     """What the emitter writes for FOR UPDATE; False: the row is to be passed over."""
     if row is None or moment.session is None:  # without a session there is no transaction that could hold it
         return True
     return moment.session.lock_row(table, row, stamp, strength, wait)
 
 
-def current_of(moment: Moment, name: str, table: int) -> Value:
+def current_of(moment: StatementContext, name: str, table: int) -> Value:
     """Where the row of a table lies on which a cursor stands: WHERE CURRENT OF."""
     session = session_of(moment)
     cursor = session.cursors.get(name)
@@ -227,7 +227,7 @@ def current_of(moment: Moment, name: str, table: int) -> Value:
     return row
 
 
-def is_current(moment: Moment, name: str, table: int, row: int, stamp: int) -> bool:
+def is_current(moment: StatementContext, name: str, table: int, row: int, stamp: int) -> bool:
     """Whether the cursor stands on this row. 40001: somebody has updated it, or another row has its number by now."""
     if row != current_of(moment, name, table):
         return False
@@ -236,7 +236,7 @@ def is_current(moment: Moment, name: str, table: int, row: int, stamp: int) -> b
     return True
 
 
-def _rows_of_step(moment: Moment, _columns: object, number: int) -> Iterable[tuple[Value, ...]]:
+def _rows_of_step(moment: StatementContext, _columns: object, number: int) -> Iterable[tuple[Value, ...]]:
     return session_of(moment).rows_of_step(number)
 
 

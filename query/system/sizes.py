@@ -8,10 +8,10 @@ from __future__ import annotations
 import re
 from decimal import ROUND_HALF_UP, Decimal
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library
-from query.system import wanted
+from query.system import lookups
 from query.system.library import seen_at
 from query.system.names import relation_name
 from query.system.session_facts import session_of
@@ -74,7 +74,7 @@ def bytes_of(text: str) -> int:
 
 
 @LIBRARY.scalar("pg_relation_size(regclass)", "pg_relation_size", "pg_table_size", momentary=True, constant=False)
-def relation_size(moment: Moment, number: int, fork: str = "main") -> int | None:
+def relation_size(moment: StatementContext, number: int, fork: str = "main") -> int | None:
     """Of a table without its indexes, or of an index."""
     if relation_name(seen_at(moment), number) is None:
         return None
@@ -83,13 +83,13 @@ def relation_size(moment: Moment, number: int, fork: str = "main") -> int | None
 
 
 @LIBRARY.scalar("pg_total_relation_size", momentary=True, constant=False)
-def whole_size(moment: Moment, number: int) -> int | None:
+def whole_size(moment: StatementContext, number: int) -> int | None:
     size, indexes = relation_size(moment, number), indexes_size(moment, number)
     return None if size is None or indexes is None else size + indexes
 
 
 @LIBRARY.scalar("pg_indexes_size", momentary=True, constant=False)
-def indexes_size(moment: Moment, number: int) -> int | None:
+def indexes_size(moment: StatementContext, number: int) -> int | None:
     if relation_name(seen_at(moment), number) is None:
         return None
     session = session_of(moment)
@@ -100,18 +100,18 @@ def indexes_size(moment: Moment, number: int) -> int | None:
 
 
 @LIBRARY.scalar("pg_database_size_oid", "pg_database_size_name", momentary=True, constant=False)
-def database_size(moment: Moment, which: int | str) -> int | None:
+def database_size(moment: StatementContext, which: int | str) -> int | None:
     """All databases lie in one file, and nobody measures one alone."""
     if isinstance(which, str):
-        wanted.database(seen_at(moment), which)
+        lookups.database(seen_at(moment), which)
     return session_of(moment).size_bytes(0)
 
 
 @LIBRARY.scalar("pg_tablespace_size_oid", "pg_tablespace_size_name", momentary=True, constant=False)
-def tablespace_size(moment: Moment, which: int | str) -> int | None:
+def tablespace_size(moment: StatementContext, which: int | str) -> int | None:
     """That file, too."""
     if isinstance(which, str):
-        wanted.tablespace(seen_at(moment), which)
+        lookups.tablespace(seen_at(moment), which)
     return session_of(moment).size_bytes(0)
 
 

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 from query.catalog.catalog import constraints_of
 from query.catalog.definitions import Check, Column, ForeignKey, Index, Key, Table
-from query.system import written
+from query.system import ddl_text
 from query.system.indexes import index_referred_to
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.system.standard_tables import NO, YES, place, relations_seen
 
 TABLES = SystemTables()
@@ -19,7 +19,7 @@ TABLES = SystemTables()
 RULES = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
 
 
-def _tables(seen: Seen) -> Iterator[tuple[str, Table]]:
+def _tables(seen: CatalogContext) -> Iterator[tuple[str, Table]]:
     return ((schema, each) for schema, each in relations_seen(seen) if isinstance(each, Table))
 
 
@@ -31,7 +31,7 @@ def _not_null(table: Table) -> Iterator[tuple[str, Column]]:
 
 
 @TABLES.table("table_constraints")
-def table_constraints(seen: Seen) -> Iterator[Record]:
+def table_constraints(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         where = place(seen, schema, table.name) | {"enforced": YES}
         for part in constraints_of(table):
@@ -54,7 +54,7 @@ def _kind(part: Key | ForeignKey | Check) -> Record:
 
 
 @TABLES.table("key_column_usage")
-def columns_of_keys(seen: Seen) -> Iterator[Record]:
+def columns_of_keys(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         where = place(seen, schema, table.name)
         keys: tuple[Key | ForeignKey, ...] = (*table.keys, *table.foreign_keys)
@@ -73,7 +73,7 @@ def columns_of_keys(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("referential_constraints")
-def referential_constraints(seen: Seen) -> Iterator[Record]:
+def referential_constraints(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         for foreign in table.foreign_keys:
             target = seen.catalog.table(foreign.target)
@@ -92,10 +92,10 @@ def referential_constraints(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("check_constraints")
-def check_constraints(seen: Seen) -> Iterator[Record]:
+def check_constraints(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         for check in table.checks:
-            text = written.constraint(seen, check.oid) or ""
+            text = ddl_text.constraint(seen, check.oid) or ""
             found = place(seen, schema, check.name, "constraint")
             yield found | {"check_clause": text.removeprefix("CHECK ")}
         for name, column in _not_null(table):
@@ -103,7 +103,7 @@ def check_constraints(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("constraint_column_usage")
-def columns_of_constraints(seen: Seen) -> Iterator[Record]:
+def columns_of_constraints(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         for part in constraints_of(table):
             used, numbers = table, part.columns
@@ -116,7 +116,7 @@ def columns_of_constraints(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("constraint_table_usage")
-def tables_of_constraints(seen: Seen) -> Iterator[Record]:
+def tables_of_constraints(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _tables(seen):
         keys: tuple[Key | ForeignKey, ...] = (*table.keys, *table.foreign_keys)
         for part in keys:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from query.catalog.definitions import PUBLIC, Grant, Table, View
 from query.catalog.privileges import grants_on, is_member
 from query.system.access_lists import all_grants
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.system.standard_tables import NO, OF_COLUMNS, YES, place, relations_seen
 
 TABLES = SystemTables()
@@ -26,11 +26,11 @@ WORDS = {
 }
 
 
-def _name(seen: Seen, role: int) -> str:
+def _name(seen: CatalogContext, role: int) -> str:
     return "PUBLIC" if role == PUBLIC else getattr(seen.catalog.find(role), "name", str(role))
 
 
-def _concerns(seen: Seen, grant: Grant, *, with_public: bool) -> bool:
+def _concerns(seen: CatalogContext, grant: Grant, *, with_public: bool) -> bool:
     """Whether the one who asks has given it, or was given it."""
     if grant.role == PUBLIC and with_public:
         return True
@@ -38,7 +38,7 @@ def _concerns(seen: Seen, grant: Grant, *, with_public: bool) -> bool:
     return any(role is not None and is_member(seen.catalog, seen.role, role) for role in roles)  # type: ignore[arg-type]
 
 
-def _privileges(seen: Seen, *, with_public: bool) -> Iterator[tuple[Table | View, str, Record]]:
+def _privileges(seen: CatalogContext, *, with_public: bool) -> Iterator[tuple[Table | View, str, Record]]:
     """Each privilege of each relation by its letter, and what is said of it."""
     for schema, relation in relations_seen(seen):
         where = place(seen, schema, relation.name)
@@ -47,7 +47,7 @@ def _privileges(seen: Seen, *, with_public: bool) -> Iterator[tuple[Table | View
 
 
 def _of_grants(
-    seen: Seen, relation: Table | View, grants: Iterable[Grant], *, with_public: bool
+    seen: CatalogContext, relation: Table | View, grants: Iterable[Grant], *, with_public: bool
 ) -> Iterator[tuple[str, Record]]:
     for grant in grants:
         if not _concerns(seen, grant, with_public=with_public):
@@ -59,28 +59,28 @@ def _of_grants(
 
 
 @TABLES.table("table_privileges")
-def table_privileges(seen: Seen) -> Iterator[Record]:
+def table_privileges(seen: CatalogContext) -> Iterator[Record]:
     for _, letter, found in _privileges(seen, with_public=True):
         yield found | {"with_hierarchy": YES if letter == "r" else NO}
 
 
 @TABLES.table("role_table_grants")
-def role_table_grants(seen: Seen) -> Iterator[Record]:
+def role_table_grants(seen: CatalogContext) -> Iterator[Record]:
     for _, letter, found in _privileges(seen, with_public=False):
         yield found | {"with_hierarchy": YES if letter == "r" else NO}
 
 
 @TABLES.table("column_privileges")
-def column_privileges(seen: Seen) -> Iterator[Record]:
+def column_privileges(seen: CatalogContext) -> Iterator[Record]:
     return _column_privileges(seen, with_public=True)
 
 
 @TABLES.table("role_column_grants")
-def role_column_grants(seen: Seen) -> Iterator[Record]:
+def role_column_grants(seen: CatalogContext) -> Iterator[Record]:
     return _column_privileges(seen, with_public=False)
 
 
-def _column_privileges(seen: Seen, *, with_public: bool) -> Iterator[Record]:
+def _column_privileges(seen: CatalogContext, *, with_public: bool) -> Iterator[Record]:
     """Those of a table are those of each of its columns."""
     whole = [each for each in _privileges(seen, with_public=with_public) if each[1] in OF_COLUMNS]
     for relation, _, found in whole:
@@ -96,12 +96,12 @@ def _column_privileges(seen: Seen, *, with_public: bool) -> Iterator[Record]:
 
 
 @TABLES.table("enabled_roles")
-def enabled_roles(seen: Seen) -> Iterator[Record]:
+def enabled_roles(seen: CatalogContext) -> Iterator[Record]:
     return ({"role_name": role.name} for role in seen.catalog.roles() if is_member(seen.catalog, seen.role, role))
 
 
 @TABLES.table("applicable_roles")
-def applicable_roles(seen: Seen) -> Iterator[Record]:
+def applicable_roles(seen: CatalogContext) -> Iterator[Record]:
     for role in seen.catalog.roles():
         if is_member(seen.catalog, seen.role, role):
             for group in role.member_of:

@@ -21,9 +21,9 @@ from query.resolution.system_rows import SystemRelation, system_relations
 from query.resolution.system_tables import INFORMATION_SCHEMA
 from query.resolution.types import format_type, type_of
 from query.resolution.user_types import user_type_name
-from query.system import written
+from query.system import ddl_text
 from query.system.access_lists import holds
-from query.system.library import Record, Seen, SystemTables
+from query.system.library import CatalogContext, Record, SystemTables
 from query.values.texts import TYPMOD_OFFSET
 
 TABLES = SystemTables()
@@ -45,12 +45,12 @@ MICROSECONDS = 6
 """Digits of seconds where nothing is said."""
 
 
-def may_see(seen: Seen, found: Table | View | Sequence, letters: str) -> bool:
+def may_see(seen: CatalogContext, found: Table | View | Sequence, letters: str) -> bool:
     """Whether the one who asks has any of these privileges."""
     return any(holds(seen.catalog, seen.role, found, letter) for letter in letters)
 
 
-def relations_seen(seen: Seen) -> Iterator[tuple[str, Table | View]]:
+def relations_seen(seen: CatalogContext) -> Iterator[tuple[str, Table | View]]:
     """The tables and views that the one who asks may do something with, each with its schema."""
     for schema in seen.catalog.schemas(seen.database.oid):
         for relation in seen.catalog.relations(schema.oid):
@@ -60,7 +60,7 @@ def relations_seen(seen: Seen) -> Iterator[tuple[str, Table | View]]:
                 yield schema.name, relation
 
 
-def place(seen: Seen, schema: str, name: str, kind: str = "table") -> Record:
+def place(seen: CatalogContext, schema: str, name: str, kind: str = "table") -> Record:
     """Where an object is, in the three columns that most of these views have."""
     return {f"{kind}_catalog": seen.database.name, f"{kind}_schema": schema, f"{kind}_name": name}
 
@@ -69,12 +69,12 @@ def place(seen: Seen, schema: str, name: str, kind: str = "table") -> Record:
 
 
 @TABLES.table("information_schema_catalog_name")
-def catalog_name(seen: Seen) -> Iterator[Record]:
+def catalog_name(seen: CatalogContext) -> Iterator[Record]:
     yield {"catalog_name": seen.database.name}
 
 
 @TABLES.table("schemata")
-def schemata(seen: Seen) -> Iterator[Record]:
+def schemata(seen: CatalogContext) -> Iterator[Record]:
     owners = [(schema.name, schema.owner) for schema in seen.catalog.schemas(seen.database.oid)]
     for name, owner in (*owners, (INFORMATION_SCHEMA, seen.database.owner)):
         role = seen.catalog.find(owner)
@@ -84,7 +84,7 @@ def schemata(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("tables")
-def tables(seen: Seen) -> Iterator[Record]:
+def tables(seen: CatalogContext) -> Iterator[Record]:
     for schema, relation in relations_seen(seen):
         yield place(seen, schema, relation.name) | _kind(is_table=isinstance(relation, Table))
     for system in system_relations():
@@ -100,13 +100,13 @@ def _kind(*, is_table: bool) -> Record:
 
 
 @TABLES.table("views")
-def views(seen: Seen) -> Iterator[Record]:
+def views(seen: CatalogContext) -> Iterator[Record]:
     for schema, relation in relations_seen(seen):
         if isinstance(relation, View):
             query = parse(relation.query)
             can_change = YES if isinstance(query, Query) and is_simple(query) else NO
             yield place(seen, schema, relation.name) | {
-                "view_definition": written.query(seen, relation),
+                "view_definition": ddl_text.query(seen, relation),
                 "check_option": "NONE",
                 "is_updatable": can_change,
                 "is_insertable_into": can_change,
@@ -117,7 +117,7 @@ def views(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("view_table_usage")
-def tables_of_views(seen: Seen) -> Iterator[Record]:
+def tables_of_views(seen: CatalogContext) -> Iterator[Record]:
     for schema, relation in relations_seen(seen):
         for needed in relation.needs if isinstance(relation, View) else ():
             found = seen.catalog.find(needed)
@@ -153,7 +153,7 @@ def precision(type_: int, typmod: int) -> Record:
     return {}
 
 
-def described_type(seen: Seen, type_: int, typmod: int) -> Record:
+def described_type(seen: CatalogContext, type_: int, typmod: int) -> Record:
     """What is said of a column's type; that of arrays' elements stands in `element_types`."""
     found = type_of(type_)
     schema, name = user_type_name(seen.catalog, seen.database.oid, type_) or (found.schema, found.name)
@@ -166,7 +166,7 @@ def described_type(seen: Seen, type_: int, typmod: int) -> Record:
     }
 
 
-def _column(seen: Seen, name: str, number: int, type_: int, typmod: int = -1) -> Record:
+def _column(seen: CatalogContext, name: str, number: int, type_: int, typmod: int = -1) -> Record:
     return described_type(seen, type_, typmod) | {
         "column_name": name,
         "ordinal_position": number,
@@ -180,14 +180,14 @@ def _column(seen: Seen, name: str, number: int, type_: int, typmod: int = -1) ->
     }
 
 
-def _column_of_table(seen: Seen, table: Table, column: Column) -> Record:
+def _column_of_table(seen: CatalogContext, table: Table, column: Column) -> Record:
     found = _column(seen, column.name, column.number, column.type, column.typmod)
     found |= {"is_nullable": NO if column.not_null else YES, "is_updatable": YES}
     if column.generated:
         found["is_generated"] = "ALWAYS"
-        found["generation_expression"] = written.node(seen, table, written.default_node(column))
+        found["generation_expression"] = ddl_text.node(seen, table, ddl_text.default_node(column))
     elif column.default:
-        found["column_default"] = written.node(seen, None, written.default_node(column))
+        found["column_default"] = ddl_text.node(seen, None, ddl_text.default_node(column))
     if column.identity:
         found |= {"is_identity": YES, "identity_generation": "ALWAYS" if column.identity == "a" else "BY DEFAULT"}
         for relation in seen.catalog.relations(table.schema):
@@ -207,7 +207,7 @@ def _counting(sequence: Sequence) -> dict[str, str]:
 
 
 @TABLES.table("columns")
-def columns(seen: Seen) -> Iterator[Record]:
+def columns(seen: CatalogContext) -> Iterator[Record]:
     for schema, relation in relations_seen(seen):
         where = place(seen, schema, relation.name)
         if isinstance(relation, Table):
@@ -221,14 +221,14 @@ def columns(seen: Seen) -> Iterator[Record]:
         yield from _columns_of_system(seen, system)
 
 
-def _columns_of_system(seen: Seen, relation: SystemRelation) -> Iterator[Record]:
+def _columns_of_system(seen: CatalogContext, relation: SystemRelation) -> Iterator[Record]:
     where = place(seen, relation.schema, relation.name)
     for number, column in enumerate(relation.columns, 1):
         yield where | _column(seen, column.name, number, column.type) | {"is_nullable": NO if column.not_null else YES}
 
 
 @TABLES.table("column_column_usage")
-def columns_of_generated_columns(seen: Seen) -> Iterator[Record]:
+def columns_of_generated_columns(seen: CatalogContext) -> Iterator[Record]:
     """List the columns that each generated column depends on, for the tables that the role owns."""
     for schema, table in relations_seen(seen):
         owner = seen.catalog.find(table.owner)
@@ -242,7 +242,7 @@ def columns_of_generated_columns(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("element_types")
-def element_types(seen: Seen) -> Iterator[Record]:
+def element_types(seen: CatalogContext) -> Iterator[Record]:
     for schema, relation in relations_seen(seen):
         kind = "TABLE" if isinstance(relation, Table) else "VIEW"
         columns_: Iterable[Column | ViewColumn] = relation.columns
@@ -257,7 +257,7 @@ def element_types(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("sequences")
-def sequences(seen: Seen) -> Iterator[Record]:
+def sequences(seen: CatalogContext) -> Iterator[Record]:
     for schema in seen.catalog.schemas(seen.database.oid):
         for relation in seen.catalog.relations(schema.oid):
             if not isinstance(relation, Sequence) or not may_see(seen, relation, OF_SEQUENCES):

@@ -13,15 +13,15 @@ from collections.abc import Iterator
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Table, Trigger
 from query.catalog.privileges import usable_path
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.library import Library
 from query.parse.statement import parse_expression
 from query.parse.written import quoted
 from query.spelling.terms import in_lines
-from query.system import written
+from query.system import ddl_text
 from query.system.access_lists import holds
-from query.system.library import Record, Seen, SystemTables, seen_at
+from query.system.library import CatalogContext, Record, SystemTables, seen_at
 from query.system.names import qualified, relation_name, shown_relation
 from query.triggers.conditions import condition_scope
 from query.triggers.firing_state import DEPTH
@@ -36,7 +36,7 @@ OLD, NEW = -1, -2
 """The sources that the speller knows by these names."""
 
 
-def _triggers(seen: Seen, table: int = 0) -> Iterator[Trigger]:
+def _triggers(seen: CatalogContext, table: int = 0) -> Iterator[Trigger]:
     return (each for each in seen.catalog.triggers(table) if seen.catalog.database_of(each) == seen.database.oid)
 
 
@@ -56,23 +56,23 @@ def _record(trigger: Trigger) -> Record:
 
 
 @TABLES.table("pg_trigger")
-def triggers(seen: Seen) -> Iterator[Record]:
+def triggers(seen: CatalogContext) -> Iterator[Record]:
     return map(_record, _triggers(seen))
 
 
 @TABLES.found_by("pg_trigger", "tgrelid")
-def triggers_on(seen: Seen, table: int) -> Iterator[Record]:
+def triggers_on(seen: CatalogContext, table: int) -> Iterator[Record]:
     return map(_record, _triggers(seen, table) if table else ())
 
 
-def _place(seen: Seen, trigger: Trigger) -> Record:
+def _place(seen: CatalogContext, trigger: Trigger) -> Record:
     schema, database = seen.catalog.schema_of(trigger).name, seen.database.name
     found: Record = {"trigger_catalog": database, "trigger_schema": schema, "trigger_name": trigger.name}
     table = seen.catalog.table(trigger.table).name
     return found | {"event_object_catalog": database, "event_object_schema": schema, "event_object_table": table}
 
 
-def _visible(seen: Seen) -> Iterator[tuple[Trigger, Table]]:
+def _visible(seen: CatalogContext) -> Iterator[tuple[Trigger, Table]]:
     """Yield the triggers of the tables on which the role has a privilege other than SELECT."""
     for trigger in _triggers(seen):
         table = seen.catalog.table(trigger.table)
@@ -81,7 +81,7 @@ def _visible(seen: Seen) -> Iterator[tuple[Trigger, Table]]:
 
 
 @TABLES.table("triggers")
-def standard_triggers(seen: Seen) -> Iterator[Record]:
+def standard_triggers(seen: CatalogContext) -> Iterator[Record]:
     order: Counter[tuple[int, str, str]] = Counter()
     for trigger, table in _visible(seen):
         is_owner = "s" in seen.role.attributes or table.owner in (seen.role.oid, *seen.role.member_of)
@@ -99,19 +99,19 @@ def standard_triggers(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("triggered_update_columns")
-def update_columns(seen: Seen) -> Iterator[Record]:
+def update_columns(seen: CatalogContext) -> Iterator[Record]:
     for trigger, table in _visible(seen):
         for number in trigger.columns:
             yield _place(seen, trigger) | {"event_object_column": table.columns[number - 1].name}
 
 
 @LIBRARY.scalar("pg_trigger_depth", momentary=True)
-def depth(moment: Moment) -> int:
+def depth(moment: StatementContext) -> int:
     return DEPTH.get()
 
 
 @LIBRARY.scalar("pg_get_triggerdef", "pg_get_triggerdef_ext", momentary=True)
-def definition(moment: Moment, oid: int, is_pretty: int = 0) -> str | None:
+def definition(moment: StatementContext, oid: int, is_pretty: int = 0) -> str | None:
     seen = seen_at(moment)
     trigger = seen.catalog.find(oid)
     if not isinstance(trigger, Trigger) or not trigger.function:
@@ -126,17 +126,17 @@ def definition(moment: Moment, oid: int, is_pretty: int = 0) -> str | None:
     return f"{head} FOR EACH ROW {when}{_call(seen, trigger)}"
 
 
-def _condition(seen: Seen, trigger: Trigger, *, is_pretty: bool) -> str:
-    speller = written.new_speller(seen, is_pretty=is_pretty)
+def _condition(seen: CatalogContext, trigger: Trigger, *, is_pretty: bool) -> str:
+    speller = ddl_text.new_speller(seen, is_pretty=is_pretty)
     try:
         found = parse_expression(trigger.when)
         speller.meanings.bind(found, condition_scope(speller.meanings, seen.catalog.table(trigger.table), OLD, NEW))
         return in_lines(speller.condition(found))
     except (SqlError, RecursionError):  # a backup needs it all the same
-        return written.with_relation_names(seen, trigger.when)
+        return ddl_text.with_relation_names(seen, trigger.when)
 
 
-def _call(seen: Seen, trigger: Trigger) -> str:
+def _call(seen: CatalogContext, trigger: Trigger) -> str:
     catalog, database = seen.catalog, seen.database.oid
     function = catalog.function(trigger.function)
     path = usable_path(catalog, seen.role, database, seen.moment.search_path)

@@ -13,7 +13,7 @@ from query.extensions.signatures import extension_with
 from query.resolution.user_types import enum_in
 from query.system import extensions, routines
 from query.system.enum_types import OF_ENUM_ARRAYS, OF_ENUMS, enums_of, type_rows
-from query.system.library import Record, Seen, SystemTables, system_records
+from query.system.library import CatalogContext, Record, SystemTables, system_records
 from query.system.names import ROW_ARRAY, ROW_TYPE
 from query.types import ARRAY_OF, CITEXT, TEXT, Value, enum_of, is_enum
 
@@ -69,7 +69,7 @@ def _of_relation(relation: Table | View) -> Iterator[Record]:
 
 
 @TABLES.table("pg_type")
-def types(seen: Seen) -> Iterator[Record]:
+def types(seen: CatalogContext) -> Iterator[Record]:
     yield from system_records("pg_type")
     yield from extensions.type_rows(seen)
     for enum in enums_of(seen):
@@ -80,7 +80,7 @@ def types(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_type", "oid")
-def type_with(seen: Seen, number: int) -> Iterator[Record]:
+def type_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     if (enum := enum_in(seen.catalog, seen.database.oid, number)) is not None:
         return (row for row in type_rows(seen, enum) if row["oid"] == number)
     if number in (CITEXT, ARRAY_OF[CITEXT]):
@@ -94,7 +94,7 @@ def type_with(seen: Seen, number: int) -> Iterator[Record]:
 
 
 @TABLES.found_by("pg_type", "typrelid")
-def type_of_rows(seen: Seen, number: int) -> Iterator[Record]:
+def type_of_rows(seen: CatalogContext, number: int) -> Iterator[Record]:
     found = seen.catalog.find(number)
     if not number:
         rows = types(seen)
@@ -106,14 +106,14 @@ def type_of_rows(seen: Seen, number: int) -> Iterator[Record]:
 
 
 @TABLES.table("pg_proc")
-def functions(seen: Seen) -> Iterator[Record]:
+def functions(seen: CatalogContext) -> Iterator[Record]:
     yield from system_records("pg_proc")
     yield from extensions.function_rows(seen)
     yield from routines.function_rows(seen)
 
 
 @TABLES.found_by("pg_proc", "oid")
-def function_with(seen: Seen, number: int) -> Iterator[Record]:
+def function_with(seen: CatalogContext, number: int) -> Iterator[Record]:
     yield from system_records("pg_proc", number)
     yield from routines.function_rows(seen, number)
     if extension_with(number):
@@ -121,7 +121,7 @@ def function_with(seen: Seen, number: int) -> Iterator[Record]:
 
 
 @TABLES.table("pg_cast")
-def casts(seen: Seen) -> Iterator[Record]:
+def casts(seen: CatalogContext) -> Iterator[Record]:
     return system_records("pg_cast")
 
 
@@ -131,6 +131,6 @@ def _cast_functions() -> frozenset[Value]:
 
 
 @TABLES.found_by("pg_cast", "castfunc")
-def casts_by(seen: Seen, number: int) -> Iterator[Record]:
+def casts_by(seen: CatalogContext, number: int) -> Iterator[Record]:
     """`pg_dump` asks for each function."""
     return (cast for cast in (casts(seen) if number in _cast_functions() else ()) if cast["castfunc"] == number)

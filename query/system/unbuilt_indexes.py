@@ -8,7 +8,7 @@ from query.catalog.definitions import UnbuiltIndex
 from query.extensions.index_methods import METHODS, OperatorClass, class_named, default_class
 from query.extensions.installed import schema_of_extension
 from query.parse.written import qualified, quoted, string
-from query.system.library import Record, Seen
+from query.system.library import CatalogContext, Record
 from query.values.array_form import listed
 
 
@@ -22,7 +22,7 @@ def classes_of(index: UnbuiltIndex) -> list[OperatorClass]:
     return [found for name in index.classes if (found := class_named(index.method, name))]
 
 
-def class_clause(seen: Seen, index: UnbuiltIndex, place: int, type_: int) -> str:
+def class_clause(seen: CatalogContext, index: UnbuiltIndex, place: int, type_: int) -> str:
     """Write the operator class that follows a key, or nothing if it is the default."""
     found, options = classes_of(index)[place], index.class_options[place]
     if found == default_class(index.method, type_) and not options:

@@ -10,27 +10,27 @@ from collections.abc import Iterator
 from query.catalog.definitions import Index, MaterializedView, Sequence, ShardedTable, Table, View
 from query.defining.shard_values import shard_options
 from query.resolution.system_rows import system_relations
-from query.system import written
+from query.system import ddl_text
 from query.system.access_lists import holds
-from query.system.library import Record, Rows, Seen, SystemTables
+from query.system.library import CatalogContext, Record, Rows, SystemTables
 from query.system.relations import has_triggers
 from query.values.array_form import listed
 
 TABLES = SystemTables()
 
 
-def _name(seen: Seen, role: int) -> str:
+def _name(seen: CatalogContext, role: int) -> str:
     return getattr(seen.catalog.find(role), "name", f"unknown (OID={role})")
 
 
-def _all(seen: Seen) -> Iterator[tuple[str, Table | View | Index | Sequence]]:
+def _all(seen: CatalogContext) -> Iterator[tuple[str, Table | View | Index | Sequence]]:
     """All relations with their schemas' names."""
     for schema in seen.catalog.schemas(seen.database.oid):
         yield from ((schema.name, relation) for relation in seen.catalog.relations(schema.oid))
 
 
 @TABLES.table("freecloud_tables")
-def distributions(seen: Seen) -> Iterator[Record]:
+def distributions(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _all(seen):
         if isinstance(table, Table) and not isinstance(table, MaterializedView):
             strategy, slot_map = table.distribution.strategy, listed(table.distribution.slot_map)
@@ -41,7 +41,7 @@ def distributions(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_tables")
-def tables(seen: Seen) -> Iterator[Record]:
+def tables(seen: CatalogContext) -> Iterator[Record]:
     nothing: Record = {"hasindexes": 0, "hasrules": 0, "hastriggers": 0, "rowsecurity": 0}
     for schema, table in _all(seen):
         if isinstance(table, Table) and not isinstance(table, MaterializedView):
@@ -60,11 +60,11 @@ def tables(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_views")
-def views(seen: Seen) -> Iterator[Record]:
+def views(seen: CatalogContext) -> Iterator[Record]:
     for schema, view in _all(seen):
         if isinstance(view, View):
             found: Record = {"schemaname": schema, "viewname": view.name, "viewowner": _name(seen, view.owner)}
-            yield found | {"definition": written.query(seen, view)}
+            yield found | {"definition": ddl_text.query(seen, view)}
     owner = _name(seen, seen.database.owner)
     for system in system_relations():
         if system.kind == "v":
@@ -72,7 +72,7 @@ def views(seen: Seen) -> Iterator[Record]:
 
 
 @TABLES.table("pg_matviews")
-def materialized_views(seen: Seen) -> Iterator[Record]:
+def materialized_views(seen: CatalogContext) -> Iterator[Record]:
     for schema, view in _all(seen):
         if isinstance(view, MaterializedView):
             yield {
@@ -81,22 +81,22 @@ def materialized_views(seen: Seen) -> Iterator[Record]:
                 "matviewowner": _name(seen, view.owner),
                 "hasindexes": int(bool(seen.catalog.indexes(view.oid))),
                 "ispopulated": int(view.is_populated),
-                "definition": written.query(seen, view.as_view()),
+                "definition": ddl_text.query(seen, view.as_view()),
             }
 
 
 @TABLES.table("pg_indexes")
-def indexes(seen: Seen) -> Iterator[Record]:
+def indexes(seen: CatalogContext) -> Iterator[Record]:
     for schema, table in _all(seen):
         if isinstance(table, Table):
             keys = [(key.name, key.oid) for key in table.keys]
             for name, oid in (*keys, *((index.name, index.oid) for index in seen.catalog.indexes(table.oid))):
                 found: Record = {"schemaname": schema, "tablename": table.name, "indexname": name}
-                yield found | {"indexdef": written.index(seen, oid)}
+                yield found | {"indexdef": ddl_text.index(seen, oid)}
 
 
 @TABLES.table("pg_sequences")
-def sequences(seen: Seen) -> Iterator[Record]:
+def sequences(seen: CatalogContext) -> Iterator[Record]:
     for schema, sequence in _all(seen):
         if isinstance(sequence, Sequence):
             may_see = any(holds(seen.catalog, seen.role, sequence, letter) for letter in "Ur")
@@ -121,7 +121,7 @@ def sequences(seen: Seen) -> Iterator[Record]:
 def _statistics(*, with_system: bool, with_own: bool) -> Rows:
     """Which tables there are; nobody counts what is done with them."""
 
-    def rows(seen: Seen) -> Iterator[Record]:
+    def rows(seen: CatalogContext) -> Iterator[Record]:
         for schema, table in _all(seen) if with_own else ():
             if isinstance(table, Table):
                 yield {"relid": table.oid, "schemaname": schema, "relname": table.name}
@@ -138,7 +138,7 @@ for _prefix in ("pg_stat", "pg_statio"):
     TABLES.table(f"{_prefix}_all_tables")(_statistics(with_system=True, with_own=True))
 
 
-def _index_statistics(seen: Seen) -> Iterator[Record]:
+def _index_statistics(seen: CatalogContext) -> Iterator[Record]:
     """List the indexes of users' tables. Their use is not counted."""
     for schema, table in _all(seen):
         if isinstance(table, Table):

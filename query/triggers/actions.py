@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from query.bind.actions import SET_DEFAULT
+from query.bind.foreign_key_actions import SET_DEFAULT
 from query.catalog.definitions import Function
-from query.emit.changes import WrittenChange
-from query.execution.cascades import Left, Moves, Wave, action_inputs, planned_action
-from query.execution.changed_rows import ChangedRow
-from query.execution.changing import Changing, Outcome
-from query.execution.rules import CASCADES
-from query.execution.settling import Changed, Settling, changed
+from query.emit.changes import EmittedChange
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.writing.cascades import ChangeBatch, CycleDetector, RemovedKey, action_inputs, planned_action
+from query.execution.writing.constraints import CASCADES
+from query.execution.writing.executor import Changed, WriteExecutor, changed
+from query.execution.writing.row_evaluator import Outcome, RowEvaluator
 from query.prepared import Row
 from query.triggers.calls import Calls, Event
 from query.triggers.firing_state import one_level_deeper
@@ -28,7 +28,7 @@ class Actions:
 
     def __init__(self, steps: Steps, calls: Calls) -> None:
         self._steps, self._calls = steps, calls
-        self._moves = Moves()
+        self._moves = CycleDetector()
 
     async def follow(self, first: Sequence[Applied]) -> None:
         """Change the referencing rows, and check all references."""
@@ -53,23 +53,25 @@ class Actions:
         if any(each.change.table.foreign_keys and each.change.written.kind != "delete" for each in done):
             await self._steps.check(partial(self._check_targets, done), *(each.change for each in first))
 
-    def _planned(self, left: Left) -> WrittenChange:
+    def _planned(self, left: RemovedKey) -> EmittedChange:
         return planned_action(self._steps.catalog, left, self._steps.connection.moment.settings)
 
-    def _lock_referring(self, applied: Applied, settling: Settling) -> tuple[list[Changed], list[Left]]:
-        wave = Wave(applied.change.table, {row.number: row for row in applied.change.outcome.rows}, applied.before)
+    def _lock_referring(self, applied: Applied, settling: WriteExecutor) -> tuple[list[Changed], list[RemovedKey]]:
+        wave = ChangeBatch(
+            applied.change.table, {row.number: row for row in applied.change.outcome.rows}, applied.before
+        )
         found = list(settling.cascades().left(wave))
-        locked: dict[tuple[int, bool], tuple[Left, list[ChangedRow]]] = {}
+        locked: dict[tuple[int, bool], tuple[RemovedKey, list[ChangedRow]]] = {}
         for left in found:
             if left.action in CASCADES:
                 rows = locked.setdefault(left.kind_of_action, (left, []))[1]
                 rows += [ChangedRow(number, stamp, None) for number, stamp in left.referring]
         return [self._changed(left, rows) for left, rows in locked.values()], found
 
-    def _changed(self, left: Left, rows: list[ChangedRow]) -> Changed:
+    def _changed(self, left: RemovedKey, rows: list[ChangedRow]) -> Changed:
         return changed(self._planned(left), left.referred.table, Outcome(rows, [], len(rows)), self._steps.catalog)
 
-    async def _act(self, left: Left) -> Applied:
+    async def _act(self, left: RemovedKey) -> Applied:
         steps, written = self._steps, self._planned(left)
         plan = steps.triggers_of(written.table)
         rows, old = await steps.compute(partial(self._still_referring, left))
@@ -89,28 +91,28 @@ class Actions:
         before = {row.number: by_column_number(plan.table, old_values(old, row)) for row in rows}
         return Applied(self._changed(left, rows), before)
 
-    def _still_referring(self, left: Left) -> tuple[list[ChangedRow], OldRows]:
+    def _still_referring(self, left: RemovedKey) -> tuple[list[ChangedRow], OldRows]:
         """Leave out the rows that an earlier action or a trigger has changed."""
         still = set(self._steps.transaction.settling().rules.referring(left.referred, left.was))
         rows = [ChangedRow(number, stamp, None) for number, stamp in left.referring if (number, stamp) in still]
         return rows, self._steps.read(left.referred.table, (row.number for row in rows))
 
-    def _propose(self, proposed: WrittenChange, left: Left, rows: Sequence[ChangedRow]) -> list[Row]:
+    def _propose(self, proposed: EmittedChange, left: RemovedKey, rows: Sequence[ChangedRow]) -> list[Row]:
         connection, key = self._steps.connection, action_inputs(self._steps.catalog, left)
         connection.provide(proposed.functions, proposed.system)
         inputs = ((row.number, *key)[: proposed.inputs] for row in rows)
         return [found for each in inputs for found in connection.execute(proposed.text, each)]
 
-    def _write(self, left: Left, rows: list[ChangedRow]) -> list[ChangedRow]:
+    def _write(self, left: RemovedKey, rows: list[ChangedRow]) -> list[ChangedRow]:
         steps, written, table = self._steps, self._planned(left), left.referred.table
         if written.kind == "update":
-            changing, key = Changing(steps.connection, steps.overlay), action_inputs(steps.catalog, left)
+            changing, key = RowEvaluator(steps.connection, steps.overlay), action_inputs(steps.catalog, left)
             found = (changing.find(written, table, (row.number, *key), lambda row: None) for row in rows)
             rows = [row for outcome in found for row in outcome.rows]
         steps.transaction.write(table, rows)
         return rows
 
-    def _check_targets(self, done: Sequence[Applied], settling: Settling) -> None:
+    def _check_targets(self, done: Sequence[Applied], settling: WriteExecutor) -> None:
         """Check the last version of each row against what it was before the statement."""
         latest: dict[int, dict[int, ChangedRow]] = {}
         before: dict[int, dict[int, Row]] = {}
@@ -124,16 +126,16 @@ class Actions:
                 settling.rules.check_targets(table, self._steps.current(table, list(rows.values())), before[oid])
 
 
-def check_keys(applied: Sequence[Applied], settling: Settling) -> tuple[list[Changed], None]:
+def check_keys(applied: Sequence[Applied], settling: WriteExecutor) -> tuple[list[Changed], None]:
     """Check the unique keys of written rows, and return the changes to lock."""
     return settling.check_keys([each.change for each in applied], [each.before for each in applied]), None
 
 
-def _check_left(left: Left, settling: Settling) -> None:
+def _check_left(left: RemovedKey, settling: WriteExecutor) -> None:
     settling.rules.check_left(left.referred, left.was, left.action)
 
 
-def _proposed(written: WrittenChange) -> WrittenChange | None:
+def _proposed(written: EmittedChange) -> EmittedChange | None:
     return written.firing.proposed if written.firing is not None else None
 
 

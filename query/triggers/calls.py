@@ -7,7 +7,7 @@ from functools import partial
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Column, Function, Trigger
 from query.errors import SqlError
-from query.execution.cascades import as_input
+from query.execution.writing.cascades import as_input
 from query.plpgsql import TriggerCall, run_trigger
 from query.prepared import Row
 from query.routines.host import Host

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 
 DEPTH = ContextVar("trigger_depth", default=0)
 """Each session is a task of its own, and the threads that run its queries inherit the value."""
 
 
-def is_replica(moment: Moment) -> bool:
+def is_replica(moment: StatementContext) -> bool:
     return moment.session is not None and moment.session.parameter("session_replication_role") == "replica"
 
 

@@ -9,13 +9,13 @@ from query.bound.bound_changes import BoundChange
 from query.bound.bound_parts import relations_of, with_columns, within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Table
-from query.emit.changes import ChangeEmitter, Firing, WrittenChange
-from query.execution.rules import CASCADES, references_to
+from query.emit.changes import ChangeEmitter, EmittedChange, Firing
+from query.execution.writing.constraints import CASCADES, references_to
 from query.triggers.row_queries import RowEmitter
 from query.triggers.tables import BEFORE, enabled_triggers
 
 
-def with_triggers(written: WrittenChange, change: BoundChange, catalog: Catalog, parameters: int) -> WrittenChange:
+def with_triggers(written: EmittedChange, change: BoundChange, catalog: Catalog, parameters: int) -> EmittedChange:
     """Return the change with its `firing`, if it or one of its referential actions can fire a trigger."""
     if change.into is not None:
         return written

@@ -9,7 +9,7 @@ from query.bound.bound_parts import common_uses, within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Column, Table
 from query.emit.changes import ChangeEmitter
-from query.emit.queries import Written
+from query.emit.queries import EmittedQuery
 
 
 def live_columns(table: Table) -> list[Column]:
@@ -32,13 +32,13 @@ class RowEmitter(ChangeEmitter):
     def _key_column(self, source: int, column: Column) -> str | None:
         return None if source in self._rows else super()._key_column(source, column)
 
-    def of_values(self, values: Sequence[Bound], common: tuple[BoundCommon, ...] = ()) -> Written:
+    def of_values(self, values: Sequence[Bound], common: tuple[BoundCommon, ...] = ()) -> EmittedQuery:
         """Return the query that computes these expressions, which may read the queries of WITH."""
         is_read = common and within(tuple(values), CommonScan)
         prefix = self._common(common, common_uses((tuple(values), common))) if is_read else ""
         return self._select_from_rows([self.text(value) for value in values], prefix)
 
-    def of_columns(self, values: dict[int, Bound]) -> Written:
+    def of_columns(self, values: dict[int, Bound]) -> EmittedQuery:
         """Return the query that gives the whole row, with new values in these columns."""
         listed = [
             self.stored(values[each.number], each) if each.number in values else f"r{self._rows[0]}.c{each.number}"
@@ -46,7 +46,7 @@ class RowEmitter(ChangeEmitter):
         ]
         return self._select_from_rows(listed, "")
 
-    def _select_from_rows(self, listed: Sequence[str], prefix: str) -> Written:
+    def _select_from_rows(self, listed: Sequence[str], prefix: str) -> EmittedQuery:
         names = ["_id", "_stamp", *(f"c{column.number}" for column in live_columns(self._table))]
         count, rows = self._parameters, []
         for source in self._rows:
@@ -54,4 +54,4 @@ class RowEmitter(ChangeEmitter):
             rows.append(f"(SELECT {given}) AS r{source}")
             count += len(names)
         text = f"{prefix}SELECT {', '.join(listed)} FROM {', '.join(rows)}"  # all of it was written by this program
-        return Written(text, self.functions, max(count, self.inputs), frozenset(self.system))
+        return EmittedQuery(text, self.functions, max(count, self.inputs), frozenset(self.system))

@@ -8,13 +8,13 @@ from functools import partial
 
 from mesh.dataclass import dataclass
 from query.catalog.definitions import Table
-from query.emit.changes import Firing, WrittenChange
+from query.emit.changes import EmittedChange, Firing
 from query.errors import SqlError
-from query.execution.changed_rows import ChangedRow
-from query.execution.changing import Outcome, affected_twice, check_row, row_in_the_way
-from query.execution.locks import NO_KEY_UPDATE, NO_LOCK
-from query.execution.overlay import tables_of
-from query.execution.settling import Changed, Settling, changed
+from query.execution.concurrency.locks import NO_KEY_UPDATE, NO_LOCK
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.uncommitted.overlay import tables_of
+from query.execution.writing.executor import Changed, WriteExecutor, changed
+from query.execution.writing.row_evaluator import Outcome, affected_twice, check_row, row_in_the_way
 from query.prepared import Row
 from query.triggers.calls import Calls, Event
 from query.triggers.steps import Steps
@@ -29,7 +29,7 @@ class Applied:
     """A change whose rows are written. Its references are not checked yet."""
 
     change: Changed
-    before: dict[int, Row]  # see `Rules.keys_before`
+    before: dict[int, Row]  # see `ConstraintChecker.keys_before`
 
 
 def old_values(old: OldRows, row: ChangedRow) -> Row:
@@ -41,7 +41,7 @@ def old_values(old: OldRows, row: ChangedRow) -> Row:
 
 
 def by_column_number(table: Table, values: Row) -> Row:
-    """Add the places of dropped columns, as in `Rules.keys_before`."""
+    """Add the places of dropped columns, as in `ConstraintChecker.keys_before`."""
     given = iter(values)
     return tuple(None if column.dropped else next(given) for column in table.columns)
 
@@ -56,7 +56,7 @@ def identified(row: Row) -> ChangedRow:
 class RowWriter:
     """Carries out one change that has BEFORE triggers. Existing rows are locked before it is given them."""
 
-    def __init__(self, steps: Steps, calls: Calls, written: WrittenChange, inputs: Sequence[Value]) -> None:
+    def __init__(self, steps: Steps, calls: Calls, written: EmittedChange, inputs: Sequence[Value]) -> None:
         assert written.firing is not None and written.firing.proposed is not None, "it has BEFORE triggers"
         self._steps, self._calls, self._written = steps, calls, written
         self._firing: Firing = written.firing
@@ -165,7 +165,7 @@ class RowWriter:
             await self._change(identified(there), old_values(old, identified(there)), there[2 : self._end], ())
 
     def _insert_or_lock(
-        self, values: Row, settling: Settling
+        self, values: Row, settling: WriteExecutor
     ) -> tuple[list[Changed], tuple[ChangedRow | None, Row | None, OldRows]]:
         """Insert the row, or lock the one in its way and return the values that DO UPDATE proposes for that."""
         steps, table, conflict = self._steps, self._table, self._proposed.conflict

@@ -8,12 +8,20 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
-from query.emit.changes import WrittenChange
-from query.execution.changing import Outcome, found_once
-from query.execution.locks import NO_KEY_UPDATE
-from query.execution.overlay import tables_of
-from query.execution.settling import Changed, Part, Settling, changed, changes_old, refuse_twice, touched_by
-from query.execution.small_changes import as_query
+from query.emit.changes import EmittedChange
+from query.execution.concurrency.locks import NO_KEY_UPDATE
+from query.execution.fast_path.small_changes import as_query
+from query.execution.uncommitted.overlay import tables_of
+from query.execution.writing.executor import (
+    Changed,
+    Part,
+    WriteExecutor,
+    changed,
+    changes_old,
+    refuse_twice,
+    touched_by,
+)
+from query.execution.writing.row_evaluator import Outcome, found_once
 from query.prepared import Row
 from query.triggers.actions import Actions, check_keys
 from query.triggers.calls import Calls, Event
@@ -23,7 +31,7 @@ from query.triggers.tables import AFTER
 from query.types import Value
 
 if TYPE_CHECKING:
-    from query.execution.plans import Plan
+    from query.execution.planning.plans import Plan
     from query.execution.transaction import Transaction
 
 
@@ -66,14 +74,14 @@ class _Statement:
         return self._applied[-1].change.outcome.count if plan.change else len(rows), rows
 
     async def _lock(self, parts: Sequence[Part]) -> _Found:
-        like = [self._change_of(part.does) for part in parts if isinstance(part.does, WrittenChange)]
+        like = [self._change_of(part.does) for part in parts if isinstance(part.does, EmittedChange)]
         return await self._steps.lock(partial(self._find, parts), *like)
 
     async def _write(self, parts: Sequence[Part], found: _Found) -> None:
         for applied, old in found.applied:
             self._note(applied, old)
         last = parts[-1]
-        if isinstance(last.does, WrittenChange) and _proposed(last) is not None:
+        if isinstance(last.does, EmittedChange) and _proposed(last) is not None:
             writer = RowWriter(self._steps, self._calls, last.does, self._inputs)
             applied = await writer.apply(found.proposed, found.old)
             self._returned[last.number] = applied.change.outcome.returned
@@ -81,10 +89,10 @@ class _Statement:
             await self._steps.lock(partial(self._check_keys, applied), applied.change)
         refuse_twice([each.change for each in self._applied])
 
-    def _change_of(self, written: WrittenChange) -> Changed:
+    def _change_of(self, written: EmittedChange) -> Changed:
         return changed(written, self._steps.triggers_of(written.table).table, Outcome([], [], 0), self._steps.catalog)
 
-    def _find(self, parts: Sequence[Part], settling: Settling) -> tuple[list[Changed], _Found]:
+    def _find(self, parts: Sequence[Part], settling: WriteExecutor) -> tuple[list[Changed], _Found]:
         """Find the rows of these parts in one snapshot. Write those without BEFORE triggers, and lock the others."""
         steps, last, found = self._steps, parts[-1], _Found()
         proposed = _proposed(last)
@@ -106,7 +114,7 @@ class _Statement:
             return {}
         return self._steps.read(change.table, (row.number for row in change.outcome.rows))
 
-    def _to_lock(self, proposed: WrittenChange, rows: Sequence[Row], found: _Found) -> list[Changed]:
+    def _to_lock(self, proposed: EmittedChange, rows: Sequence[Row], found: _Found) -> list[Changed]:
         found.proposed.extend(found_once(iter(rows)) if proposed.is_joined and proposed.kind != "insert" else rows)
         if proposed.kind == "insert":
             return []
@@ -115,7 +123,7 @@ class _Statement:
         change = changed(proposed, table, Outcome(existing, [], len(existing)), self._steps.catalog)
         return [replace(change, strength=NO_KEY_UPDATE) if proposed.kind == "update" else change]
 
-    def _check_keys(self, applied: Applied, settling: Settling) -> tuple[list[Changed], None]:
+    def _check_keys(self, applied: Applied, settling: WriteExecutor) -> tuple[list[Changed], None]:
         change = applied.change
         if change.written.kind != "delete":
             rows = self._steps.current(change.table, change.outcome.rows)
@@ -137,13 +145,13 @@ class _Statement:
             self._calls.queue(Event(plan, kind, was, row.values, written.firing.given))
 
 
-def _proposed(part: Part) -> WrittenChange | None:
-    return part.does.firing.proposed if isinstance(part.does, WrittenChange) and part.does.firing else None
+def _proposed(part: Part) -> EmittedChange | None:
+    return part.does.firing.proposed if isinstance(part.does, EmittedChange) and part.does.firing else None
 
 
 def _upserted(parts: Sequence[Part]) -> frozenset[int]:
     """Return the tables that ON CONFLICT looks at."""
-    conflicts = (part.does.conflict for part in parts if isinstance(part.does, WrittenChange))
+    conflicts = (part.does.conflict for part in parts if isinstance(part.does, EmittedChange))
     return frozenset().union(*(tables_of(text) for each in conflicts if each is not None for text, _ in each.lookups))
 
 

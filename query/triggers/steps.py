@@ -13,13 +13,13 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from query.catalog.definitions import Table
-from query.emit.queries import Written
+from query.emit.queries import EmittedQuery
 from query.errors import SqlError, unsupported
-from query.execution.changed_rows import ChangedRow
-from query.execution.changing import Outcome
-from query.execution.plans import OldPlan
-from query.execution.sequences import NoValueLeft
-from query.execution.settling import Changed, Settling
+from query.execution.planning.plans import StalePlan
+from query.execution.sequence.cache import NoValueLeft
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.writing.executor import Changed, WriteExecutor
+from query.execution.writing.row_evaluator import Outcome
 from query.prepared import Row
 from query.shards.writing.prefetching import ID, prefetch
 from query.triggers.firing_state import is_replica
@@ -76,7 +76,7 @@ class Steps:
                 continue
             if now.find(oid) != known.table or now.triggers(oid) != self.catalog.triggers(oid):
                 if now.version != self.catalog.version:
-                    raise OldPlan
+                    raise StalePlan
                 raise _in_use("DROP TABLE" if now.find(oid) is None else "ALTER TABLE", known.table)
         self._checked = now
 
@@ -100,7 +100,7 @@ class Steps:
             except SqlError as error:
                 transaction.check_plan(error)
 
-    async def lock(self, job: Callable[[Settling], tuple[list[Changed], T]], *like: Changed) -> T:
+    async def lock(self, job: Callable[[WriteExecutor], tuple[list[Changed], T]], *like: Changed) -> T:
         """Run a step until it holds the locks of the changes that it returns, and of the keys that it has noted.
 
         Args:
@@ -109,7 +109,7 @@ class Steps:
         self._begin()
         results: list[T] = []
 
-        def find(settling: Settling) -> list[Changed]:
+        def find(settling: WriteExecutor) -> list[Changed]:
             changes, result = job(settling)
             results[:] = [result]
             return [*map(without_rows, like), *changes]
@@ -117,16 +117,16 @@ class Steps:
         await self.transaction._changed([each.written for each in like], find, is_last=False)
         return results[0]
 
-    async def check(self, job: Callable[[Settling], None], *like: Changed) -> None:
+    async def check(self, job: Callable[[WriteExecutor], None], *like: Changed) -> None:
         """Run a step that only checks constraints."""
 
-        def checked(settling: Settling) -> tuple[list[Changed], None]:
+        def checked(settling: WriteExecutor) -> tuple[list[Changed], None]:
             job(settling)
             return [], None
 
         await self.lock(checked, *like)
 
-    def row(self, query: Written, inputs: Sequence[Value]) -> Row:
+    def row(self, query: EmittedQuery, inputs: Sequence[Value]) -> Row:
         """Return the only row of a query of `row_queries`."""
         (found,) = self.connection.run(query, inputs)
         return tuple(found)

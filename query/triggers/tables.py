@@ -12,7 +12,7 @@ from query.bound.bound_parts import within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Role, Table, Trigger
 from query.context.settings import Settings
-from query.emit.queries import Written
+from query.emit.queries import EmittedQuery
 from query.parse.statement import parse_expression
 from query.triggers.conditions import condition_scope
 from query.triggers.row_queries import RowEmitter, live_columns
@@ -52,7 +52,7 @@ class TableTriggers:
         generated, checks = binder.generated(table, source), binder.checks(table, source)
         self.generate = RowEmitter(catalog, table, [source]).of_columns(generated) if generated else None
         self.checks = RowEmitter(catalog, table, [source]).of_values(checks) if checks else None
-        self.conditions: dict[int, Written] = {}
+        self.conditions: dict[int, EmittedQuery] = {}
         """By the oid of the trigger. Each takes OLD and NEW."""
         rows = binder.context.new_source(), binder.context.new_source()
         for trigger in self.triggers:

@@ -62,7 +62,7 @@ FAMILIES: dict[str, tuple[int, ...]] = {
         types.INTERVAL,
     ),
     "query.values.addresses": (types.INET, types.CIDR),
-    "query.values.documents": (types.JSON, types.JSONB),
+    "query.values.json_codecs": (types.JSON, types.JSONB),
     "query.values.jsonpath": (types.JSONPATH,),
     "query.values.records": (types.RECORD,),
     "query.values.system": (

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from query.context.settings import Settings
 from query.values.calendar import DAY_US, JULIAN_DAYS, civil, clock, days_of, month_length
-from query.values.date_words import WORD_LENGTH, WORDS, Complaint, Role
+from query.values.date_tokens import WORD_LENGTH, WORDS, DateInputErrors, Role
 
 YEAR, MONTH, DAY, DAY_OF_YEAR, HOUR, MINUTE, SECOND, FRACTION = (1 << n for n in range(8))
 ZONE, SUMMER_ZONE, CHANGING_ZONE, SUMMER = (1 << n for n in range(8, 12))
@@ -26,7 +26,7 @@ INT4_MAX = 2**31 - 1
 class Fields:
     """The date and time fields parsed so far. `seen` is a bit mask of the fields that are set."""
 
-    def __init__(self, complaint: Complaint, settings: Settings) -> None:
+    def __init__(self, complaint: DateInputErrors, settings: Settings) -> None:
         self.complaint = complaint
         self.order = settings.date_order
         self.seen = 0
@@ -231,7 +231,7 @@ def _microseconds(fraction: str) -> int:
     return round(float(f"0.{fraction or 0}") * 1_000_000)
 
 
-def read_clock(text: str, complaint: Complaint, *, minutes_first: bool = False) -> tuple[int, int, int, int]:
+def read_clock(text: str, complaint: DateInputErrors, *, minutes_first: bool = False) -> tuple[int, int, int, int]:
     """Hours, minutes, seconds and microseconds of 12:34, 12:34:56.7, or 34:56.7 (there are no hours then).
 
     Args:
@@ -250,7 +250,7 @@ def read_clock(text: str, complaint: Complaint, *, minutes_first: bool = False) 
     return hour, minute, second, _microseconds(fraction)
 
 
-def read_offset(text: str, complaint: Complaint) -> int:
+def read_offset(text: str, complaint: DateInputErrors) -> int:
     """Seconds east of Greenwich of +05, -0530, +05:30 or +05:30:15."""
     parts = text[1:].split(":")
     if not parts[0].isdigit():

@@ -1,6 +1,6 @@
 """Parse date, timestamp and time-of-day strings.
 
-`query.values.date_words` tokenizes the input. The tokens are then interpreted once from left to right, each according
+`query.values.date_tokens` tokenizes the input. The tokens are then interpreted once from left to right, each according
 to the fields already set (`query.values.date_fields`).
 
 Source: PostgreSQL 15, appendix B.1.
@@ -27,23 +27,23 @@ from query.values.date_fields import (
     Fields,
     read_offset,
 )
-from query.values.date_words import WORD_LENGTH, WORDS, Complaint, Look, Role, pieces
+from query.values.date_tokens import WORD_LENGTH, WORDS, DateInputErrors, DateTokenKind, Role, pieces
 from query.values.zones import Abbreviation, Zone, abbreviation, session_zone, zone_named
 
 
-def read_moment(complaint: Complaint, settings: Settings) -> tuple[int, int, int, str]:
+def read_moment(complaint: DateInputErrors, settings: Settings) -> tuple[int, int, int, str]:
     """Of a date, or a date and a time.
 
     Returns:
         The day; what the clock shows, in microseconds since midnight; how many seconds that clock is east of Greenwich;
         and "epoch", "infinity" or "-infinity" instead of all that.
     """
-    reader = _MomentReader(complaint, settings)
+    reader = _TimestampReader(complaint, settings)
     reader.read()
     return reader.answer()
 
 
-def read_time(complaint: Complaint, settings: Settings) -> tuple[int, int]:
+def read_time(complaint: DateInputErrors, settings: Settings) -> tuple[int, int]:
     """Of a time of day: microseconds since midnight, and how many seconds that clock is east of Greenwich."""
     reader = _TimeReader(complaint, settings)
     reader.read()
@@ -53,7 +53,7 @@ def read_time(complaint: Complaint, settings: Settings) -> tuple[int, int]:
 class _Reader(ABC):
     """Base of the timestamp and time parsers. `expects` holds a prefix that gives the next token its meaning."""
 
-    def __init__(self, complaint: Complaint, settings: Settings) -> None:
+    def __init__(self, complaint: DateInputErrors, settings: Settings) -> None:
         self.complaint = complaint
         self.pieces = pieces(complaint.text, complaint)
         self.fields = Fields(complaint, settings)
@@ -76,17 +76,17 @@ class _Reader(ABC):
     def read(self) -> None:
         for index, (look, text) in enumerate(self.pieces):
             match look:
-                case Look.DATE:
+                case DateTokenKind.DATE:
                     given = self.take_date(index, text)
-                case Look.TIME:
+                case DateTokenKind.TIME:
                     given = self.take_time(text)
-                case Look.OFFSET if self.expects:
+                case DateTokenKind.OFFSET if self.expects:
                     self.complaint.syntax()
-                case Look.OFFSET:
+                case DateTokenKind.OFFSET:
                     self.east, given = read_offset(text, self.complaint), ZONE
-                case Look.NUMBER if self.expects:
+                case DateTokenKind.NUMBER if self.expects:
                     given = self.take_expected(text)
-                case Look.NUMBER:
+                case DateTokenKind.NUMBER:
                     given = self.take_number(index, text)
                 case _:
                     given = self.take_word(text)
@@ -186,7 +186,7 @@ class _Reader(ABC):
         return self.east if self.fields.seen & ZONE else self.home.offset_of(local_us)
 
 
-class _MomentReader(_Reader):
+class _TimestampReader(_Reader):
     """Parses dates and timestamps."""
 
     def take_time(self, text: str) -> int:
@@ -267,7 +267,7 @@ class _TimeReader(_Reader):
 
     def take_date(self, index: int, text: str) -> int:
         looks = [look for look, _ in self.pieces]
-        if index == 0 and len(looks) >= 2 and (looks[-1] is Look.DATE or looks[1] is Look.TIME):
+        if index == 0 and len(looks) >= 2 and (looks[-1] is DateTokenKind.DATE or looks[1] is DateTokenKind.TIME):
             return self.fields.take_date(text, self.fields.seen)
         if text[0].isdigit():
             return self.take_run_with_offset(text, self.fields.seen | DATE)
@@ -276,7 +276,7 @@ class _TimeReader(_Reader):
     def take_number(self, index: int, text: str) -> int:
         seen = self.fields.seen
         whole, point, _ = text.partition(".")
-        if point and index == 0 and len(self.pieces) >= 2 and self.pieces[-1][0] is Look.DATE:
+        if point and index == 0 and len(self.pieces) >= 2 and self.pieces[-1][0] is DateTokenKind.DATE:
             return self.fields.take_date(text, seen)
         if len(whole) > 2 if point else len(text) > 4:
             return self.fields.take_run(text, seen | DATE)

@@ -34,7 +34,7 @@ from query.values.calendar import (
 )
 from query.values.codecs import Codec
 from query.values.date_reader import read_moment, read_time
-from query.values.date_words import MONTHS, WEEKDAYS, Complaint
+from query.values.date_tokens import MONTHS, WEEKDAYS, DateInputErrors
 from query.values.interval_writer import seconds
 from query.values.zones import session_zone
 
@@ -94,7 +94,7 @@ def _plain(text: str) -> tuple[int, int, int | None] | None:
 def read_date(text: str, _typmod: int, settings: Settings) -> int:
     if (plain := _plain(text)) is not None:
         return plain[0]
-    complaint = Complaint("date", text)
+    complaint = DateInputErrors("date", text)
     days, _, _, special = read_moment(complaint, settings)  # the time, and 24:00 as well, doesn't count
     if special:
         return {"epoch": EPOCH_DAYS, "infinity": DATE_LATE, "-infinity": DATE_EARLY}[special]
@@ -107,7 +107,7 @@ _SPECIAL = {"epoch": EPOCH_US, "infinity": LATE, "-infinity": EARLY}
 def read_timestamp(text: str, typmod: int, settings: Settings) -> int:
     if (plain := _plain(text)) is not None:
         return round_to(plain[0] * DAY_US + plain[1], typmod)
-    complaint = Complaint("timestamp", text)
+    complaint = DateInputErrors("timestamp", text)
     days, time_us, _, special = read_moment(complaint, settings)
     if special:
         return _SPECIAL[special]
@@ -123,7 +123,7 @@ def read_timestamptz(text: str, typmod: int, settings: Settings) -> int:
         if offset is None:
             offset = session_zone(settings).offset_of(local_us)
         return round_to(local_us - offset * SECOND_US, typmod)
-    complaint = Complaint("timestamp with time zone", text)
+    complaint = DateInputErrors("timestamp with time zone", text)
     days, time_us, east, special = read_moment(complaint, settings)
     if special:
         return _SPECIAL[special]
@@ -134,11 +134,11 @@ def read_timestamptz(text: str, typmod: int, settings: Settings) -> int:
 
 
 def read_plain_time(text: str, typmod: int, settings: Settings) -> int:
-    return round_to(read_time(Complaint("time", text), settings)[0], typmod)
+    return round_to(read_time(DateInputErrors("time", text), settings)[0], typmod)
 
 
 def read_timetz(text: str, typmod: int, settings: Settings) -> bytes:
-    time_us, east = read_time(Complaint("time with time zone", text), settings)
+    time_us, east = read_time(DateInputErrors("time with time zone", text), settings)
     return pack_timetz(round_to(time_us, typmod), east)
 
 

@@ -13,7 +13,7 @@ from query.errors import SqlError
 from query.types import Value
 from query.values.calendar import DAY_US, HOUR_US, MINUTE_US, SECOND_US
 from query.values.date_fields import read_clock
-from query.values.date_words import UNITS, WORD_LENGTH, Complaint, Look, pieces
+from query.values.date_tokens import UNITS, WORD_LENGTH, DateInputErrors, DateTokenKind, pieces
 
 _PARTS = Struct(">16xiiq")
 _HALF = 1 << 127
@@ -82,7 +82,7 @@ _YEARS = {"year": 1, "decade": 10, "century": 100, "millennium": 1000}
 
 def read(text: str, typmod: int, settings: Settings) -> bytes:
     """The stored form of what somebody has written."""
-    complaint = Complaint("interval", text)
+    complaint = DateInputErrors("interval", text)
     fields = ALL_FIELDS if typmod < 0 else typmod >> 16
     try:
         total = _read_words(complaint, fields, settings)
@@ -96,7 +96,7 @@ def read(text: str, typmod: int, settings: Settings) -> bytes:
 class _Sum:
     """The running total of the quantities parsed from an interval string."""
 
-    def __init__(self, complaint: Complaint) -> None:
+    def __init__(self, complaint: DateInputErrors) -> None:
         self.complaint = complaint
         self.years = self.months = self.days = self.microseconds = 0
 
@@ -139,7 +139,7 @@ class _Sum:
 _NUMBER = re.compile(r"(?P<whole>[-+]?\d*)(?:(?P<fraction>\.\d*)|-(?P<months>\d*))?", re.ASCII)
 
 
-def _read_words(complaint: Complaint, fields: int, settings: Settings) -> _Sum:
+def _read_words(complaint: DateInputErrors, fields: int, settings: Settings) -> _Sum:
     """Such as "1 year 2 mons -3 days 04:05:06": from right to left, because a unit stands behind its number."""
     found = pieces(complaint.text, complaint, length_max=256)
     total = _Sum(complaint)
@@ -150,7 +150,7 @@ def _read_words(complaint: Complaint, fields: int, settings: Settings) -> _Sum:
     unit, ago = "", False
     for look, text in reversed(found):
         given: set[str] = set()
-        if look is Look.TIME or (look is Look.OFFSET and ":" in text):
+        if look is DateTokenKind.TIME or (look is DateTokenKind.OFFSET and ":" in text):
             hour, minute, second, fraction = read_clock(
                 text.lstrip("+-"), complaint, minutes_first=fields == MINUTE | SECOND
             )
@@ -159,7 +159,7 @@ def _read_words(complaint: Complaint, fields: int, settings: Settings) -> _Sum:
                 total.microseconds = -total.microseconds
             total.add("second", 0, 0.0)  # looks whether it is too much
             given, unit = {"hour", "minute", "second", "millisecond", "microsecond"}, "day"
-        elif look in (Look.OFFSET, Look.DATE, Look.NUMBER):
+        elif look in (DateTokenKind.OFFSET, DateTokenKind.DATE, DateTokenKind.NUMBER):
             unit, given = _add_number(total, text, unit or _last_of(fields), negative=negative)
         else:
             word = text[:WORD_LENGTH]
@@ -212,7 +212,7 @@ _DATE_UNITS = {"Y": "year", "M": "month", "W": "week", "D": "day"}
 _TIME_UNITS = {"H": "hour", "M": "minute", "S": "second"}
 
 
-def _read_designators(complaint: Complaint) -> _Sum:
+def _read_designators(complaint: DateInputErrors) -> _Sum:
     """ISO 8601: P1Y2M3DT4H5M6S, or P0001-02-03T04:05:06, or P00010203T040506."""
     text = complaint.text
     if len(text) < 2 or text[0] != "P":
@@ -246,7 +246,7 @@ def _read_designators(complaint: Complaint) -> _Sum:
     return total
 
 
-def _halves(number: str, complaint: Complaint) -> tuple[int, float]:
+def _halves(number: str, complaint: DateInputErrors) -> tuple[int, float]:
     value = float(number)
     if abs(value) > 1e15:
         complaint.field()

@@ -42,7 +42,7 @@ def read_bool(text: str, _typmod: int = -1, _settings: object = None) -> int:
 _INTEGER = re.compile(r"[ \t\n\v\f\r]*([+-]?[0-9]+)[ \t\n\v\f\r]*")
 
 
-class Whole:
+class IntegerType:
     """Parses and encodes the values of one integer type, checking its range."""
 
     def __init__(self, name: str, lowest: int, highest: int, layout: str) -> None:
@@ -84,16 +84,16 @@ def unpacked(layout: Struct, payload: bytes) -> float:
     return number
 
 
-INT2 = Whole("smallint", -(2**15), 2**15 - 1, ">h")
-INT4 = Whole("integer", -(2**31), 2**31 - 1, ">i")
-INT8 = Whole("bigint", -(2**63), 2**63 - 1, ">q")
+INT2 = IntegerType("smallint", -(2**15), 2**15 - 1, ">h")
+INT4 = IntegerType("integer", -(2**31), 2**31 - 1, ">i")
+INT8 = IntegerType("bigint", -(2**63), 2**63 - 1, ">q")
 
 
-class Oid(Whole):
+class Oid(IntegerType):
     """Parses and encodes oids. Negative input wraps around as in C, so -1 is the largest oid."""
 
     def read_text(self, text: str, _typmod: int = -1, _settings: object = None) -> int:
-        return Whole.read_text(self, text) % 2**32
+        return IntegerType.read_text(self, text) % 2**32
 
 
 OID = Oid("oid", -(2**31), 2**32 - 1, ">I")

@@ -20,9 +20,9 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, rebuild
 from mesh.versioned import Codec, Limits
 from query.backend import Notice
-from query.channel.line import AnyLine
+from query.channel.endpoint import MessageChannel
 from query.errors import SqlError
-from query.execution.moving import Extent, MovedRow, Terms
+from query.execution.transfer import Extent, MovedRow, Terms
 from query.prepared import ResultColumn, Row
 
 BYTES_MAX = 1024 * 1024 * 1024
@@ -78,7 +78,7 @@ class Execute:
     inputs: bytes  # packed
     rows_max: int
     read_as: tuple[int, ...] = ()  # the types of the inputs, also those that the client has not told
-    is_unsure: bool = False  # of those: see `session.told_types`
+    is_unsure: bool = False  # of those: see `query.session.dispatch.described_types`
 
 
 @WORK.message("more")
@@ -251,8 +251,9 @@ class Claim:
     number: int
     oid: int  # of the table, or the key
     is_key: bool
-    strength: int  # see `execution.locks`; with `KEY_SHARE` it only refers to rows, and is no writer of their table
-    pages: tuple[tuple[int, bytes], ...]  # many rows, as `execution.row_numbers.RowNumbers` has them
+    # see `query.execution.concurrency.locks`; with `KEY_SHARE` it only refers to rows, and is no writer of their table
+    strength: int
+    pages: tuple[tuple[int, bytes], ...]  # many rows, as `query.execution.concurrency.row_numbers.RowNumbers` has them
     listed: bytes  # else: a list, by msgpack
 
 
@@ -325,7 +326,7 @@ def is_last(answer: Answer) -> bool:
     return not isinstance(answer, Holding)
 
 
-class WorkLine(AnyLine[Message]):
+class WorkerChannel(MessageChannel[Message]):
     """The channel for statements between the SQL process and its worker."""
 
     codec = WORK

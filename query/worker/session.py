@@ -6,20 +6,20 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.catalog.catalog import Catalog
 from query.context.parameters import NOTHING_SET
 from query.errors import SqlError
-from query.execution.locks import RowLocks
-from query.execution.moving import MovedRow, Terms
-from query.execution.plans import Plan, PreparedStatement
+from query.execution.concurrency.locks import RowLocks
+from query.execution.planning.plans import Plan, PreparedStatement
 from query.execution.transaction import READ_COMMITTED
+from query.execution.transfer import MovedRow, Terms
 from query.session.session import SqlSession
 from query.session.state import SessionState
-from query.worker.claiming import ClaimingTransaction, ClaimLocks
-from query.worker.leaving import may_leave
-from query.worker.lending import BorrowedValues, BorrowValues
+from query.worker.eligibility import may_leave
+from query.worker.lock_requests import ClaimingTransaction, ClaimLocks
 from query.worker.messages import Asker
+from query.worker.sequences import BorrowedValues, BorrowValues
 
 if TYPE_CHECKING:
     from query.execution.connection import Connection
@@ -30,7 +30,7 @@ COPY_TURN_S = 0.1
 usual turn, and threads that take Python's lock from each other at each row need several times as long."""
 
 
-class ActingState(SessionState):
+class WorkerSessionState(SessionState):
     """Session state that adopts the user, database and settings of the session that offloaded a statement."""
 
     def __init__(self, sessions: Sessions, connection: Connection, asker: Asker) -> None:
@@ -43,7 +43,7 @@ class ActingState(SessionState):
         self.tools.overlay.lays_late = True
 
     def _row_locks(self) -> RowLocks:
-        """Of this session alone; see `worker.claiming`."""
+        """Of this session alone; see `query.worker.lock_requests`."""
         return RowLocks()
 
     def _sequence_values(self) -> BorrowedValues:
@@ -80,11 +80,11 @@ class ActingState(SessionState):
 class WorkerSession(SqlSession):
     """A session in the worker process that runs statements on behalf of client sessions."""
 
-    state: ActingState
+    state: WorkerSessionState
     copied_together = 8192
 
     def __init__(self, sessions: Sessions, connection: Connection, asker: Asker) -> None:
-        super().__init__(ActingState(sessions, connection, asker))
+        super().__init__(WorkerSessionState(sessions, connection, asker))
         self.jobs = 0
         """That have it: a statement, the transaction that it holds, or both."""
 
@@ -95,11 +95,11 @@ class WorkerSession(SqlSession):
         return self.state.transaction
 
     async def hold(self, rows: Sequence[MovedRow], terms: Terms) -> None:
-        """Go on with another session's transaction; raises as `PromptTransaction.take_over`."""
+        """Go on with another session's transaction; raises as `FastPathTransaction.take_over`."""
         state = self.state
         held = state.transaction = state.new_transaction()
         held.isolation, held.is_read_only = READ_COMMITTED, False  # whatever is usual there; it sends what is allowed
-        state.standing = Standing.OPEN
+        state.standing = TransactionStatus.OPEN
         if terms.has_snapshot:
             held.isolation = "repeatable read"  # what SERIALIZABLE has more comes with `Finish`
             held.begin_statement(state.stored_catalog())
@@ -133,12 +133,12 @@ class WorkerSession(SqlSession):
 
     async def commit_held(self) -> bool:
         """Returns whether it has changed anything; raises as `finish`."""
-        holder, self.state.standing = self.held.holder, Standing.IDLE
+        holder, self.state.standing = self.held.holder, TransactionStatus.IDLE
         await self.finish()
         return holder.has_committed
 
     def clear(self) -> None:
         """Have nothing that was not committed."""
         self.state.tools.runner.begin_statement()  # else a cancel would end this as well
-        self.state.standing = Standing.IDLE
+        self.state.standing = TransactionStatus.IDLE
         self.fail()

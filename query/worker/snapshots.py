@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Table
-from query.emit.changes import WrittenChange
-from query.execution.overlay import tables_of
-from query.execution.plans import Plan
-from query.execution.rules import references_to
+from query.emit.changes import EmittedChange
+from query.execution.planning.plans import Plan
 from query.execution.transaction import Transaction
+from query.execution.uncommitted.overlay import tables_of
+from query.execution.writing.constraints import references_to
 from query.store.entries import CATALOG
 
 
@@ -27,7 +27,7 @@ def looked_at(plan: Plan, catalog: Catalog) -> set[int]:
     """All that a statement may read: the catalog, the tables that it names, and those of references and cascades."""
     found = {CATALOG, *(relation for relation, _, _ in plan.privileges)}
     found.update(*(tables_of(part.does.text) for part in plan.parts))
-    written = [part.does.table for part in plan.parts if isinstance(part.does, WrittenChange)]
+    written = [part.does.table for part in plan.parts if isinstance(part.does, EmittedChange)]
     done: set[int] = set()
     while written:
         table = catalog.find(written.pop())

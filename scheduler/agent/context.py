@@ -22,13 +22,7 @@ from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
 from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
-from scheduler.runtimes.runtime import (
-    EXCLUSIVE_LIMIT_S,
-    RENEWAL_LIMIT_S,
-    Allowance,
-    Launch,
-    Runtime,
-)
+from scheduler.runtimes.runtime import EXCLUSIVE_LIMIT_S, RENEWAL_LIMIT_S, Launch, NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
 FETCH_S_MAX = 300.0
@@ -42,7 +36,7 @@ class Bundles(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ReplicaContext:
     """The services and settings that all replicas on a node share, such as the runtime, sandbox and builder."""
 
     runtime: Runtime
@@ -58,7 +52,7 @@ class Surroundings:
     wait_idle: Callable[[str], Awaitable[None]]  # until no request is in flight to this replica
     node: Mapping[str, str]  # FREECLOUD_NODE, FREECLOUD_ZONE
     database: int  # port of the SQL database here
-    allowance: Allowance
+    allowance: NodeAppLimits
     rng: random.Random
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
     s3_port: int = 0
@@ -76,7 +70,7 @@ class Prepared:
 
 async def prepare(
     plan: ReplicaPlan,
-    around: Surroundings,
+    around: ReplicaContext,
     folder: ReplicaFolder,
     *,
     on_stage: Callable[[str], None] = lambda stage: None,
@@ -106,7 +100,7 @@ async def prepare(
     return await trio.to_thread.run_sync(_add_programs, plan, around, folder, built)
 
 
-def _add_programs(plan: ReplicaPlan, around: Surroundings, folder: ReplicaFolder, built: Built) -> Prepared:
+def _add_programs(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder, built: Built) -> Prepared:
     """Give the replica the programs that lie outside its source and the system's directories."""
     node = replica_files.node_for(plan, around.sandbox, around.folders.apps.parent)
     node.link(folder.programs)
@@ -131,7 +125,7 @@ def _static_server(
 
 async def make_launch(
     plan: ReplicaPlan,
-    around: Surroundings,
+    around: ReplicaContext,
     folder: ReplicaFolder,
     *,
     run_id: str,

@@ -25,7 +25,7 @@ class _Tick:
     boottime: float
 
 
-class Entitlement:
+class ExclusiveLease:
     """Tracks this node's last contact with the leader, which starts the lease of its exclusive replicas."""
 
     def __init__(self) -> None:

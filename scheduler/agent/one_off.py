@@ -23,7 +23,7 @@ from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.loop.sleep import beat
 from mesh.versioned import Codec
 from scheduler import ports
-from scheduler.agent.context import Surroundings, make_launch, prepare
+from scheduler.agent.context import ReplicaContext, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.evidence import diagnose_exit
 from scheduler.agent.local_plan import may_renew, stop_reason
@@ -102,7 +102,7 @@ class OneOff:
         folder: ReplicaFolder,
         *,
         ledger: Ledger,
-        around: Surroundings,
+        around: ReplicaContext,
         plan_for: Callable[[Assignment], ReplicaPlan],
         started: Started | None = None,
     ) -> None:

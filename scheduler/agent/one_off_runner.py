@@ -12,7 +12,7 @@ from consensus.ledger.ledger_runs import RunRecord
 from consensus.ledger.records import Assignment
 from mesh.names import NodeId
 from scheduler.agent import replica_files
-from scheduler.agent.context import Surroundings
+from scheduler.agent.context import ReplicaContext
 from scheduler.agent.local_plan import runs_on, stop_reason
 from scheduler.agent.replica_files import ReplicaFolder
 from scheduler.runtimes.logs import LOG_FILES, log_path, logged_replicas
@@ -34,7 +34,7 @@ class OneOffRunner:
     """
 
     def __init__(
-        self, me: NodeId, ledger: Ledger, around: Surroundings, plan_for: Callable[[Assignment], ReplicaPlan]
+        self, me: NodeId, ledger: Ledger, around: ReplicaContext, plan_for: Callable[[Assignment], ReplicaPlan]
     ) -> None:
         self._me = me
         self._ledger = ledger

@@ -27,7 +27,7 @@ from mesh.loop.sleep import beat
 from scheduler import ports
 from scheduler.agent import evidence, replica_files
 from scheduler.agent.backoff import Backoff
-from scheduler.agent.context import Surroundings, make_launch, prepare
+from scheduler.agent.context import ReplicaContext, make_launch, prepare
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import ReplicaFolder
@@ -75,7 +75,7 @@ class Replica:
     """
 
     def __init__(
-        self, plan: ReplicaPlan, around: Surroundings, *, record: ReplicaRecord | None, on_change: Callable[[], None]
+        self, plan: ReplicaPlan, around: ReplicaContext, *, record: ReplicaRecord | None, on_change: Callable[[], None]
     ) -> None:
         self.plan = plan
         self._around = around

@@ -28,8 +28,8 @@ from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
-from scheduler.agent.context import Bundles, Surroundings
-from scheduler.agent.lease import Entitlement
+from scheduler.agent.context import Bundles, ReplicaContext
+from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import DRAIN_S, Replica
@@ -38,7 +38,7 @@ from scheduler.builds.builder import Builder
 from scheduler.runtimes.logs import prune_logs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
-from scheduler.runtimes.runtime import Allowance, Runtime
+from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
 BARRIER_S_MAX = 5.0
@@ -53,7 +53,7 @@ class RunnerConfig:
     node_name: str
     zone: str
     database: int = 0  # port of the SQL database on this machine
-    allowance: Allowance = field(default_factory=Allowance)
+    allowance: NodeAppLimits = field(default_factory=NodeAppLimits)
     s3_port: int = 0
     drain_s: float = DRAIN_S  # the time for a replica's open requests to finish
 
@@ -108,7 +108,7 @@ class Runner:
         self._folders = folders
         self._sandbox = sandbox
         self._on_change = on_change
-        self._entitlement = Entitlement()
+        self._entitlement = ExclusiveLease()
         self._between_ticks = Sleep(patient=True)
         self._replicas: dict[str, Replica] = {}
         self._refused: dict[str, str] = {}
@@ -116,7 +116,7 @@ class Runner:
         self._word_wanted = trio.Event()  # set when what runs here needs to hear from the leader again
         self._stopping: str | None = None
         self._started = 0
-        self._around = Surroundings(
+        self._around = ReplicaContext(
             runtime=runtime,
             sandbox=sandbox,
             folders=folders,

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from consensus.ledger.records import App, Assignment, ReleaseState
 from scheduler.manifest.manifest import Manifest
 from scheduler.planning.eviction import Evictor
-from scheduler.planning.filters import Wish
+from scheduler.planning.filters import PlacementRequest
 from scheduler.planning.model import ClusterView, Condition, condition_of
 from scheduler.planning.one_offs import is_held
 from scheduler.planning.rebalancing import landscape_of
@@ -30,7 +30,7 @@ def replicas_for_rollout(view: ClusterView, app: App, manifest: Manifest, assign
     if is_starting or not max(manifest.autoscale.min, 1) <= lower < app.replicas:
         return app.replicas
     bundle = view.releases[app.name, app.current].bundle
-    wish = Wish(app.name, app.current, bundle, manifest, one_off=is_held(view, app, manifest))
+    wish = PlacementRequest(app.name, app.current, bundle, manifest, one_off=is_held(view, app, manifest))
     landscape = landscape_of(view)
     landscape.set_staying(app.name, new)
     evictor = Evictor(view, landscape)

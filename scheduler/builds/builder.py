@@ -24,7 +24,7 @@ from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import log_path
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
-from scheduler.runtimes.runtime import Allowance, Runtime
+from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
 PRUNE_EVERY_S = 3600.0
@@ -35,7 +35,7 @@ OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
 
 
 @dataclass(slots=True)
-class _Turns:
+class _BuildLock:
     """Lets one build of an app run at a time, because they share the app's cache and user."""
 
     lock: trio.Lock = field(default_factory=trio.Lock)
@@ -50,7 +50,7 @@ class Builder:
         folders: RunnerFolders,
         runtime: Runtime,
         sandbox: Sandbox,
-        allowance: Allowance,
+        allowance: NodeAppLimits,
         open_secrets: OpenSecrets,
     ) -> None:
         self._folders = folders
@@ -59,7 +59,7 @@ class Builder:
         self._allowance = allowance
         self._open_secrets = open_secrets
         self._slots = trio.Semaphore(BUILDS_AT_ONCE)
-        self._turns: dict[str, _Turns] = {}
+        self._turns: dict[str, _BuildLock] = {}
         self._busy: Counter[str] = Counter()  # calls of `provide` in progress, by app
         self._pruning = trio.Lock()
         self._prune_wanted = trio.Event()
@@ -145,7 +145,7 @@ class Builder:
         self, plan: ReplicaPlan, key: str, values: Mapping[str, str], fetch: Fetch, on_stage: Callable[[str], None]
     ) -> Built:
         """Build, unless another caller does so meanwhile; then return its result or raise its error."""
-        turns = self._turns.setdefault(plan.app, _Turns())
+        turns = self._turns.setdefault(plan.app, _BuildLock())
         earlier = turns.failure
         async with turns.lock:
             if (built := await self._result(plan, key)) is not None:

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from scheduler.runtimes.logs import LOG_FILES, LogRecord, escape_controls
-from scheduler.runtimes.runtime import Allowance
+from scheduler.runtimes.runtime import NodeAppLimits
 from scheduler.runtimes.shim_log import RotatedLog
 
 LINES_KEPT = 200
@@ -31,7 +31,7 @@ _NOISE = re.compile(
 class BuildLog(RotatedLog):
     """A replica's log, opened for one build."""
 
-    def __init__(self, path: Path, allowance: Allowance) -> None:
+    def __init__(self, path: Path, allowance: NodeAppLimits) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         super().__init__(
             str(path), file_bytes_max=allowance.log_file_bytes, files=LOG_FILES, line_bytes_max=allowance.log_line_bytes

@@ -20,7 +20,7 @@ from urllib.parse import unquote, urlsplit
 
 from mesh.text_files import decode_text
 from scheduler.builds.programs import NodeInstallation, can_share, user_home
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 
 FILE_BYTES_MAX = 4 << 20
 INDEX_PAGES_SAMPLED = 20
@@ -62,7 +62,7 @@ class OwnerSettings:
     """
 
     folder: Path
-    rung: Rung
+    rung: SandboxLevel
     home: Path
     environment: dict[str, str] = field(default_factory=dict)
     readable: list[Path] = field(default_factory=list)

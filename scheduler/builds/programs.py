@@ -11,7 +11,7 @@ from pathlib import Path
 
 from mesh.dataclass import dataclass
 from scheduler.planning.interpreters import INTERPRETERS
-from scheduler.runtimes.sandbox import SYSTEM_FOLDERS, Rung
+from scheduler.runtimes.sandbox import SYSTEM_FOLDERS, SandboxLevel
 
 SYSTEM_PATH = ("/usr/local/bin", "/usr/bin", "/bin", "/usr/local/sbin", "/usr/sbin", "/sbin")
 NODE_TOOLS = ("npm", "npx", "corepack", "yarn", "pnpm")
@@ -41,15 +41,15 @@ def is_system_path(path: Path) -> bool:
     return any(path.is_relative_to(folder) for folder in ("/usr", *SYSTEM_FOLDERS))
 
 
-def can_share(path: Path, rung: Rung, home: Path) -> bool:
+def can_share(path: Path, rung: SandboxLevel, home: Path) -> bool:
     """Check that an app could read this resolved path, and that sharing it exposes no private directory."""
     if not os.access(path, os.R_OK):
         return False
     if path.is_relative_to(home.resolve()) or any(own.resolve().is_relative_to(path) for own in (home, user_home())):
         return False
-    if rung is Rung.UID and not _others_can_reach(path):
+    if rung is SandboxLevel.UID and not _others_can_reach(path):
         return False
-    has_own_user = rung is Rung.UID or (rung is Rung.BUBBLEWRAP and os.getuid() == 0)
+    has_own_user = rung is SandboxLevel.UID or (rung is SandboxLevel.BUBBLEWRAP and os.getuid() == 0)
     return not has_own_user or bool(path.stat().st_mode & stat.S_IROTH)
 
 
@@ -61,17 +61,21 @@ def user_home() -> Path:
         return Path("/nonexistent")
 
 
-def has_system_program(name: str, rung: Rung) -> bool:
+def has_system_program(name: str, rung: SandboxLevel) -> bool:
     """Check that a program is on the sandbox's default PATH, and is no link to a place that apps cannot see."""
     for folder in SYSTEM_PATH:
         if os.access(f"{folder}/{name}", os.X_OK):
             real = Path(folder, name).resolve()
-            if rung is Rung.NONE or is_system_path(real) or (rung is Rung.UID and _others_can_reach(real)):
+            if (
+                rung is SandboxLevel.NONE
+                or is_system_path(real)
+                or (rung is SandboxLevel.UID and _others_can_reach(real))
+            ):
                 return True
     return False
 
 
-def find_node(rung: Rung, home: Path) -> NodeInstallation:
+def find_node(rung: SandboxLevel, home: Path) -> NodeInstallation:
     """Find the Node.js on the daemon's PATH, if it is not the system's own and apps can use it. Blocks."""
     found = shutil.which("node")
     node = _real_node(found, Path(found).resolve()) if found else None
@@ -88,7 +92,7 @@ def find_node(rung: Rung, home: Path) -> NodeInstallation:
     return NodeInstallation(tuple(programs), tuple(readable))
 
 
-def visible_programs(rung: Rung, home: Path) -> tuple[str, ...]:
+def visible_programs(rung: SandboxLevel, home: Path) -> tuple[str, ...]:
     """List the well-known interpreters that apps can run here. Every sandbox has Python. Blocks."""
     names = {name for name in INTERPRETERS if has_system_program(name, rung)}
     return tuple(sorted({"python", *names, *(name for name, _ in find_node(rung, home).programs)}))

@@ -27,8 +27,8 @@ from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import (
     RENEW_EVERY_S,
     RENEWAL_LIMIT_S,
-    Allowance,
     Launch,
+    NodeAppLimits,
     ResourceLimits,
     Run,
     RunExit,
@@ -97,7 +97,7 @@ class Workspace:
     source: Path
     runtime: Runtime
     sandbox: Sandbox
-    allowance: Allowance
+    allowance: NodeAppLimits
     log: BuildLog
     secret_values: Mapping[str, str]
     node: NodeInstallation = field(init=False)

@@ -132,7 +132,7 @@ class BundleStore:
         """Seal the stream into the file, and give it its name once all of it is there."""
         file = await trio.to_thread.run_sync(lambda: path.open("xb"))
         with file:
-            sealer = _Sealer(self._key, file)
+            sealer = _Encryptor(self._key, file)
             digest, size = blake3(), 0
             async for piece in content:
                 size += len(piece)
@@ -157,7 +157,7 @@ class BundleStore:
         path = self._path(bundle)
         try:
             with await trio.to_thread.run_sync(_open, path) as file:
-                opener = _Opener(self._key, file)
+                opener = _Decryptor(self._key, file)
                 while piece := await trio.to_thread.run_sync(opener.next):
                     yield piece
         except DamagedError:
@@ -183,7 +183,7 @@ class BundleStore:
 
         def work() -> T:
             with _open(path) as sealed, tempfile.TemporaryFile(dir=self._folder) as plain:
-                opener = _Opener(self._key, sealed)
+                opener = _Decryptor(self._key, sealed)
                 digest = blake3()
                 while piece := opener.next():
                     digest.update(piece)
@@ -231,7 +231,7 @@ def _open(path: Path) -> IO[bytes]:
         raise DamagedError("a source bundle is missing from this node's disk") from error
 
 
-class _Sealer:
+class _Encryptor:
     def __init__(self, key: bytes, file: IO[bytes]) -> None:
         self._file = file
         salt = secrets.token_bytes(SALT_BYTES)
@@ -263,7 +263,7 @@ class _Sealer:
         self._number += 1
 
 
-class _Opener:
+class _Decryptor:
     def __init__(self, key: bytes, file: IO[bytes]) -> None:
         self._file = file
         self._cipher = AESGCM(_file_key(key, file.read(SALT_BYTES)))

@@ -11,7 +11,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, UnavailableError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
@@ -54,8 +54,8 @@ class BundleKept:
     bundle: str
 
 
-FETCH = Method("bundle.fetch", FetchBundle, BundlePiece, BUNDLES, Role.TRUSTED, Lane.BULK, Shape.STREAM)
-KEEP = Method("bundle.keep", KeepBundle, BundleKept, BUNDLES, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+FETCH = Method("bundle.fetch", FetchBundle, BundlePiece, BUNDLES, Role.TRUSTED, Priority.BULK, Shape.STREAM)
+KEEP = Method("bundle.keep", KeepBundle, BundleKept, BUNDLES, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
 
 
 class BundleFetcher:

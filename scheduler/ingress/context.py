@@ -22,7 +22,7 @@ from scheduler.ingress.uploads import CROWD_BYTES_A_SECOND, UPLOADS_PERCENT, Upl
 from scheduler.ingress.upstreams import UpstreamPool
 
 if TYPE_CHECKING:
-    from scheduler.ingress.holding import Holding
+    from scheduler.ingress.request_queues import RequestQueues
 
 HELD_MAX = 100
 """Requests that may wait for a replica that is coming, all apps together: as many as one replica may have."""
@@ -68,7 +68,7 @@ class IngressContext:
     hedging: Hedging
     uploads: Uploads
     demands: Demands
-    holding: Callable[[], Holding]  # loads it on first use
+    holding: Callable[[], RequestQueues]  # loads it on first use
     is_public: bool = False  # the routes and names are those of public apps only
     routes: RouteTable = field(default_factory=RouteTable)
     names: PublicNames = field(default_factory=PublicNames)

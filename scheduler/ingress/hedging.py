@@ -38,7 +38,7 @@ LEARN_S = 2.0
 
 
 @dataclass(slots=True, eq=False)
-class Runner:
+class HedgeAttempt:
     """One attempt to send a hedged request to a replica. `upstream` is None until the connection is open."""
 
     target: Target
@@ -63,7 +63,7 @@ class _Race:
     """The competing attempts of one hedged request, and an event that signals their progress."""
 
     def __init__(self) -> None:
-        self.runners: list[Runner] = []
+        self.runners: list[HedgeAttempt] = []
         self._moved = trio.Event()
 
     def moved(self) -> None:
@@ -96,8 +96,8 @@ class Hedging:
             await trio.sleep_forever()
 
     async def quickest(
-        self, exchange: Exchange, first: Runner, patience_s: float, second: Callable[[], Runner | None]
-    ) -> Runner:
+        self, exchange: Exchange, first: HedgeAttempt, patience_s: float, second: Callable[[], HedgeAttempt | None]
+    ) -> HedgeAttempt:
         """Send the request to the first, and to the second if there is no answer in time.
 
         Returns the one to go on with; what it has said so far is in its reader. Its `upstream` is None if nobody was
@@ -136,7 +136,7 @@ class Hedging:
                     self._leave(runner, LEARN_S if winner is not None else 0.0)
         return winner
 
-    async def _answers_soon(self, runner: Runner, upstream: Upstream, patience_s: float) -> bool:
+    async def _answers_soon(self, runner: HedgeAttempt, upstream: Upstream, patience_s: float) -> bool:
         """The same for a connection at rest, which mostly needs no race; True as well if it has ended."""
         try:
             await self._ask(runner, upstream)
@@ -146,12 +146,12 @@ class Hedging:
             raise
         return runner.heard_at is not None or upstream.reader.ended
 
-    def _start(self, runner: Runner, race: _Race) -> None:
+    def _start(self, runner: HedgeAttempt, race: _Race) -> None:
         assert self._tasks is not None, "it runs as long as the ingress serves"
         race.runners.append(runner)
         self._tasks.start_soon(self._run, runner, race)
 
-    async def _run(self, runner: Runner, race: _Race) -> None:
+    async def _run(self, runner: HedgeAttempt, race: _Race) -> None:
         try:
             with runner.scope:
                 if runner.upstream is None:
@@ -171,7 +171,7 @@ class Hedging:
             runner.over.set()
             race.moved()
 
-    async def _ask(self, runner: Runner, upstream: Upstream) -> None:
+    async def _ask(self, runner: HedgeAttempt, upstream: Upstream) -> None:
         """Send the request, if it was not sent yet; a connection that takes none says so when it is read."""
         if upstream.sent_at is None:
             upstream.sent_at = trio.current_time()
@@ -180,7 +180,7 @@ class Hedging:
         runner.since = upstream.sent_at
         runner.asked = True
 
-    async def _listen(self, runner: Runner, upstream: Upstream, until: float) -> None:
+    async def _listen(self, runner: HedgeAttempt, upstream: Upstream, until: float) -> None:
         """Read what it says first; the shortcut may have done so already."""
         if not upstream.reader.unread:
             try:
@@ -193,12 +193,12 @@ class Hedging:
                 return
         runner.heard_at = trio.current_time()
 
-    def _leave(self, runner: Runner, wait_s: float) -> None:
+    def _leave(self, runner: HedgeAttempt, wait_s: float) -> None:
         assert self._tasks is not None
         runner.lost = True
         self._tasks.start_soon(self._learn, runner, wait_s)
 
-    async def _learn(self, runner: Runner, wait_s: float) -> None:
+    async def _learn(self, runner: HedgeAttempt, wait_s: float) -> None:
         """Wait for one that nobody waits for any more, and tell the balancer."""
         try:
             with trio.move_on_after(wait_s):
@@ -214,7 +214,7 @@ class Hedging:
             if runner.upstream is not None:
                 await runner.upstream.aclose()
 
-    def _account(self, runner: Runner, *, patient: bool) -> None:
+    def _account(self, runner: HedgeAttempt, *, patient: bool) -> None:
         now = trio.current_time()
         if runner.heard_at is not None:
             self._balancer.end(now, runner.target, runner.heard_at - runner.since)

@@ -17,21 +17,21 @@ from mesh.http.exchange import Exchange, Handler
 from mesh.http.messages import Endpoints, HttpRefused, PeerGone
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN, ByteStream
-from scheduler.ingress.accounts import Accounts, End, IngressStatistics, RequestRecord
 from scheduler.ingress.balance import Balancer, RetryBudget, TargetStatistics
 from scheduler.ingress.context import IngressConfig, IngressContext, Wake, WakeApp
 from scheduler.ingress.demand import Demands
+from scheduler.ingress.fast_path import FastPathRequest, IngressFastPath
 from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames, names_of_apps
+from scheduler.ingress.request_log import End, IngressStatistics, RequestLog, RequestRecord
 from scheduler.ingress.routes import RouteTable
-from scheduler.ingress.serving import Serving
-from scheduler.ingress.shortcut import Shortcut, Taken
+from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
 
 if TYPE_CHECKING:
-    from scheduler.ingress.holding import Holding
+    from scheduler.ingress.request_queues import RequestQueues
     from scheduler.ingress.tracing import IngressTracer
 
 
@@ -55,7 +55,7 @@ class Ingress:
         is_tight: Callable[[], bool] | None = None,
         *,
         gateway: Handler | None = None,
-        serving: type[Serving] = Serving,
+        serving: type[ProxyRequest] = ProxyRequest,
     ) -> None:
         self.config = config
         self._serving = serving
@@ -63,7 +63,7 @@ class Ingress:
         self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
         self.budget = RetryBudget(config.retries_percent / 100)
         self.hedging = Hedging(self.pool, self.balancer, config.relay)
-        self.accounts = Accounts()
+        self.accounts = RequestLog()
         self.uploads = Uploads(
             self.accounts.begun,
             config.in_flight_max,
@@ -72,13 +72,13 @@ class Ingress:
         )
         self.demands = Demands()
         self.wake_app: WakeApp | None = None
-        self._holding: Holding | None = None
+        self._holding: RequestQueues | None = None
         self._tasks: trio.Nursery | None = None
         shared = (config, self.pool, self.balancer, self.budget, self.hedging, self.uploads, self.demands, self._hold)
         self._all = IngressContext(*shared, names=PublicNames(suffixes=config.suffixes))
         self._public = IngressContext(*shared, is_public=True, not_retried=self._all.not_retried)
         self.context = self._all if gateway is None else self._public
-        self._shortcut = Shortcut(
+        self._shortcut = IngressFastPath(
             self.context.names, self.pool, self.balancer, self.budget, self.accounts, is_gateway=gateway is not None
         )
         self._server = HttpServer(
@@ -103,12 +103,12 @@ class Ingress:
         if self._holding is not None:
             self._holding.dispatch()
 
-    def _hold(self) -> Holding:
+    def _hold(self) -> RequestQueues:
         if self._holding is None:
-            from scheduler.ingress.holding import Holding
+            from scheduler.ingress.request_queues import RequestQueues
 
             assert self._tasks is not None, "a request is being served"
-            self._holding = Holding(self._all, self._tasks, self.wake_app)
+            self._holding = RequestQueues(self._all, self._tasks, self.wake_app)
         return self._holding
 
     def set_wake(self, wake: Wake) -> None:
@@ -165,7 +165,7 @@ class Ingress:
     async def handle(self, exchange: Exchange) -> None:
         """One request, to its account."""
         taken, exchange.underway = exchange.underway, None
-        assert taken is None or isinstance(taken, Taken)
+        assert taken is None or isinstance(taken, FastPathRequest)
         if taken is None:
             self.accounts.begin()
         context = self.context if exchange.endpoints.via is None else self._public

@@ -8,7 +8,7 @@ from dataclasses import field, replace
 from mesh.dataclass import dataclass
 from mesh.http.messages import Endpoints, RequestHead, Via
 from mesh.http.proxies import client_scheme
-from scheduler.ingress.routes import Asked, host_name
+from scheduler.ingress.routes import AppMatch, host_name
 
 CHALLENGE_PATH = b"/.well-known/acme-challenge/"
 """RFC 8555, section 8.3."""
@@ -18,7 +18,7 @@ CHALLENGE_PATH = b"/.well-known/acme-challenge/"
 class PublicNames:
     """Exact host names, and the suffixes under which NAME.SUFFIX is an app's host."""
 
-    hosts: Mapping[str, Asked] = field(default_factory=dict)
+    hosts: Mapping[str, AppMatch] = field(default_factory=dict)
     suffixes: tuple[str, ...] = ()
     https_port: int = 0  # of this node; 0 if it serves no HTTPS
     answer_challenge: Callable[[str, str], Awaitable[str | None]] | None = None  # takes the name and the token
@@ -27,12 +27,12 @@ class PublicNames:
 
 def names_of_apps(names: PublicNames, apps: Collection[str]) -> PublicNames:
     """Return only the names of these apps, so that any other app's name is an unknown host like every other."""
-    hosts = {f"{app}.{suffix}": Asked(app, b"") for app in apps for suffix in names.suffixes}
+    hosts = {f"{app}.{suffix}": AppMatch(app, b"") for app in apps for suffix in names.suffixes}
     hosts |= {host: asked for host, asked in names.hosts.items() if asked.app in apps}
     return replace(names, hosts=hosts, suffixes=())
 
 
-def needs_https(asked: Asked, request: RequestHead, endpoints: Endpoints, secure_host: str = "") -> bool:
+def needs_https(asked: AppMatch, request: RequestHead, endpoints: Endpoints, secure_host: str = "") -> bool:
     """Return whether the request came by plain HTTP for a name that this node serves over HTTPS."""
     if endpoints.scheme == "https" or endpoints.via is Via.GATEWAY:
         return False

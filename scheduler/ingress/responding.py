@@ -5,17 +5,17 @@ from __future__ import annotations
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS
 from mesh.http.messages import Headers
-from mesh.http.relay import Fate, Outcome
+from mesh.http.relay import Outcome, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
-from scheduler.ingress.accounts import End
 from scheduler.ingress.context import IngressContext
 from scheduler.ingress.public_names import CHALLENGE_PATH
-from scheduler.ingress.routes import PATH_PREFIX, Asked, Redirect, host_name
+from scheduler.ingress.request_log import End
+from scheduler.ingress.routes import PATH_PREFIX, AppMatch, Redirect, host_name
 
 
-class Responding:
-    """Writes the ingress's own responses to one request, such as errors. The subclass `Serving` adds proxying."""
+class IngressResponder:
+    """Writes the ingress's own responses to one request, such as errors. The subclass `ProxyRequest` adds proxying."""
 
     def __init__(self, context: IngressContext, exchange: Exchange) -> None:
         self._context = context
@@ -44,18 +44,18 @@ class Responding:
         self._detail = outcome.detail
         app = f"app {self._app}" if self._app else "the app"
         match outcome.fate:
-            case Fate.SERVED:
+            case RelayStatus.SERVED:
                 self._status = outcome.status
                 self.end = End.UPGRADED if outcome.upgraded else End.SERVED
-            case Fate.BROKEN:
+            case RelayStatus.BROKEN:
                 self._status, self.end = outcome.status, End.BROKEN
-            case Fate.TIMED_OUT:
+            case RelayStatus.TIMED_OUT:
                 await self._answer(End.TIMED_OUT, 504, f"{app} did not respond in time", "ingress.timeout")
-            case Fate.NO_ANSWER:
+            case RelayStatus.NO_ANSWER:
                 hint = "" if self._safe else "the request may have been processed; check before you retry"
                 title = f"{app} closed the connection without responding"
                 await self._answer(End.NO_ANSWER, 502, title, "ingress.no-answer", hint=hint)
-            case Fate.BAD_ANSWER:
+            case RelayStatus.BAD_ANSWER:
                 await self._answer(End.BAD_ANSWER, 502, f"{app} sent an invalid HTTP response", "ingress.bad-answer")
 
     async def _answer_later(self, end: End, title: str, code: str, hint: str = "try again later") -> None:
@@ -67,7 +67,7 @@ class Responding:
             again = [(b"retry-after", b"%d" % waking_page.RETRY_AFTER_S)]
             await self._answer(end, 503, title, code, hint=hint, extra=again)
 
-    async def _refuse_unknown(self, asked: Asked | None) -> None:
+    async def _refuse_unknown(self, asked: AppMatch | None) -> None:
         if asked is not None:
             self._app = asked.app
             title, hint = f"app {asked.app} not found", "run `freecloud apps list` to see all apps"
@@ -78,7 +78,7 @@ class Responding:
         hint += ", or add this host with `freecloud domains add`"
         await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
 
-    async def _answer_visitor(self, asked: Asked | None) -> None:
+    async def _answer_visitor(self, asked: AppMatch | None) -> None:
         """Answer a gateway's visitor who names no public app. Nothing here depends on whether a private one exists."""
         request, apps = self._request, sorted(self._context.routes.apps)
         is_front = request.path == b"/" and request.method in ("GET", "HEAD")

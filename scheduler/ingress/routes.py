@@ -83,7 +83,7 @@ class RouteTable:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeSeen:
+class ReportedReplicas:
     """The replicas that a node reports through gossip, and whether the node is suspected to be down."""
 
     replicas: tuple[ReplicaReport, ...]
@@ -93,7 +93,7 @@ class NodeSeen:
 def build_routes(
     apps: Mapping[str, App],
     assignments: Mapping[str, Assignment],
-    nodes: Mapping[NodeId, NodeSeen],
+    nodes: Mapping[NodeId, ReportedReplicas],
     workers: Container[tuple[str, int]] = (),
     public: Container[tuple[str, int]] = (),
     sleepers: Container[NodeId] = (),
@@ -130,7 +130,7 @@ def build_routes(
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class AppMatch:
     """The app that a request's host or path matched, and the path prefix to strip before proxying."""
 
     app: str
@@ -146,8 +146,8 @@ class Redirect:
 
 
 def find_app(
-    host: bytes, path: bytes, suffixes: tuple[str, ...], domains: Mapping[str, Asked] | None = None
-) -> Asked | Redirect | None:
+    host: bytes, path: bytes, suffixes: tuple[str, ...], domains: Mapping[str, AppMatch] | None = None
+) -> AppMatch | Redirect | None:
     """Find the app of a request by its domain, by Host `NAME.SUFFIX`, or by path `/apps/NAME/`; None if there is none.
 
     A Host that names an app wins: there, `/apps/…` is the app's own path.
@@ -168,7 +168,7 @@ def find_app(
     if not APP_NAME.fullmatch(app := label.decode("latin-1")):
         return None
     prefix = PATH_PREFIX + label
-    return Asked(app, prefix) if slash else Redirect(prefix + b"/")
+    return AppMatch(app, prefix) if slash else Redirect(prefix + b"/")
 
 
 @lru_cache(maxsize=256)
@@ -180,16 +180,16 @@ def host_name(sent: bytes) -> str:
 
 
 @lru_cache(maxsize=256)
-def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> Asked | None:
+def _asked_by_host(sent: bytes, suffixes: tuple[str, ...]) -> AppMatch | None:
     """The app that this Host names; clients ask for few, and often."""
     label, dot, rest = host_name(sent).partition(".")
-    return Asked(label, b"") if dot and rest in suffixes and APP_NAME.fullmatch(label) else None
+    return AppMatch(label, b"") if dot and rest in suffixes and APP_NAME.fullmatch(label) else None
 
 
 def _route(
     name: str,
     assignments: Iterable[Assignment],
-    nodes: Mapping[NodeId, NodeSeen],
+    nodes: Mapping[NodeId, ReportedReplicas],
     reports: Mapping[tuple[str, int, NodeId], ReplicaReport],
     sleepers: Container[NodeId],
     scaling: Mapping[str, Scaling],

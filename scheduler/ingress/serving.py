@@ -17,22 +17,22 @@ from mesh.errors import FreecloudError
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import Address, upstream_head
 from mesh.http.messages import Framing, Headers, Via
-from mesh.http.relay import Fate, Outcome, RequestBody, Upstream, relay
+from mesh.http.relay import Outcome, RelayStatus, RequestBody, Upstream, relay
 from mesh.http.streams import BROKEN
 from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
 from scheduler.ingress import waking_page
-from scheduler.ingress.accounts import End, RequestRecord
 from scheduler.ingress.context import HOLD_FIELD, WAKE_HOLD_S, IngressContext
 from scheduler.ingress.demand import Meter
-from scheduler.ingress.hedging import PATIENCE_S_MAX, Runner
+from scheduler.ingress.fast_path import NO_BODY, FastPathRequest, address_of, request_id_of
+from scheduler.ingress.hedging import PATIENCE_S_MAX, HedgeAttempt
 from scheduler.ingress.public_names import CHALLENGE_PATH, https_location, needs_https
-from scheduler.ingress.responding import Responding
-from scheduler.ingress.routes import AppRoute, Asked, Redirect, Target, find_app
-from scheduler.ingress.shortcut import NO_BODY, Taken, address_of, request_id_of
+from scheduler.ingress.request_log import End, RequestRecord
+from scheduler.ingress.responding import IngressResponder
+from scheduler.ingress.routes import AppMatch, AppRoute, Redirect, Target, find_app
 
 if TYPE_CHECKING:
-    from scheduler.ingress.holding import Hold
+    from scheduler.ingress.request_queues import Hold
 
 HEDGES_LEAVE = 10.0
 """Retries that have to be possible beside one more second question: an answer is worth more than a quick one."""
@@ -41,10 +41,10 @@ SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""
 
 
-class Serving(Responding):
+class ProxyRequest(IngressResponder):
     """Proxies one request, and tracks the replicas tried, the retries and the outcome."""
 
-    def __init__(self, context: IngressContext, exchange: Exchange, taken: Taken | None) -> None:
+    def __init__(self, context: IngressContext, exchange: Exchange, taken: FastPathRequest | None) -> None:
         super().__init__(context, exchange)
         self._taken = taken
         self._began = trio.current_time() if taken is None else taken.began
@@ -81,7 +81,7 @@ class Serving(Responding):
     def _route(self) -> AppRoute | None:
         return self._context.routes.apps.get(self._app)
 
-    def _address(self, asked: Asked, target: Target) -> Address:
+    def _address(self, asked: AppMatch, target: Target) -> Address:
         return address_of(asked.prefix, target.assignment_index)
 
     def record(self) -> RequestRecord:
@@ -133,7 +133,7 @@ class Serving(Responding):
         self._context.budget.note_request(trio.current_time())
         await self._serve(asked)
 
-    async def _serve(self, asked: Asked) -> None:
+    async def _serve(self, asked: AppMatch) -> None:
         """Pass the request on, and count it as demand if the app is autoscaled."""
         body = RequestBody(self._exchange)
         if body.small:
@@ -159,7 +159,7 @@ class Serving(Responding):
             self._is_counted = is_waiting
             self._meter.add_waiting(trio.current_time(), 1 if is_waiting else -1)
 
-    async def _ask_replicas(self, asked: Asked, body: RequestBody) -> None:
+    async def _ask_replicas(self, asked: AppMatch, body: RequestBody) -> None:
         """Ask one replica after the other, as long as the rules allow it."""
         self._allow_search()
         while (target := self._taken.target if self._taken else await self._find()) is not None:
@@ -174,7 +174,7 @@ class Serving(Responding):
                 else:
                     with self._context.uploads.place(target, self._exchange):
                         outcome = await self._try(target, body, asked)
-                if outcome is not None and outcome.fate in (Fate.SERVED, Fate.BROKEN):
+                if outcome is not None and outcome.fate in (RelayStatus.SERVED, RelayStatus.BROKEN):
                     latency_s = outcome.answered_s
             except BaseException:
                 fault = False
@@ -256,7 +256,7 @@ class Serving(Responding):
                 return chosen
         return None
 
-    async def _try(self, target: Target, body: RequestBody, asked: Asked) -> Outcome | None:
+    async def _try(self, target: Target, body: RequestBody, asked: AppMatch) -> Outcome | None:
         """Relay to one replica; None when it could not be reached, so that nothing was written."""
         taken, self._taken = self._taken, None
         kept = taken.hand_over() if taken is not None else None
@@ -264,14 +264,19 @@ class Serving(Responding):
             kept = self._context.pool.take(target)
         if kept is not None:
             outcome = await self._relay(kept, body, asked)
-            if outcome is None or outcome.fate is not Fate.NO_ANSWER or not body.replayable or self._at != target:
+            if (
+                outcome is None
+                or outcome.fate is not RelayStatus.NO_ANSWER
+                or not body.replayable
+                or self._at != target
+            ):
                 return outcome
             # It rested too long and was closed meanwhile, which is nobody's fault, or its replica died: opening a
             # fresh one tells.
             self._replaced += 1
         return await self._relay(None, body, asked)
 
-    async def _relay(self, upstream: Upstream | None, body: RequestBody, asked: Asked) -> Outcome | None:
+    async def _relay(self, upstream: Upstream | None, body: RequestBody, asked: AppMatch) -> Outcome | None:
         """Over this connection, or a new one, to the replica that is asked now; or to another that is quicker."""
 
         def answers() -> None:
@@ -308,7 +313,7 @@ class Serving(Responding):
     def _connect_until(self) -> float:
         return min(self._search_until, trio.current_time() + self._context.config.connect_try_s)
 
-    async def _quickest(self, upstream: Upstream | None, asked: Asked) -> Upstream | None:
+    async def _quickest(self, upstream: Upstream | None, asked: AppMatch) -> Upstream | None:
         """Send the request; if another replica would have answered by now, ask that one too, and take the first."""
         context = self._context
         route = self._route()
@@ -318,7 +323,7 @@ class Serving(Responding):
         if other is None or patience_s > PATIENCE_S_MAX:
             return upstream or await self._open()
 
-        def second() -> Runner | None:
+        def second() -> HedgeAttempt | None:
             now = trio.current_time()
             if now >= self._search_until or not context.budget.take(now, leaving=HEDGES_LEAVE):
                 return None
@@ -331,14 +336,14 @@ class Serving(Responding):
         self._target, self._detail = winner.target, winner.detail
         return winner.upstream
 
-    def _runner(self, target: Target, asked: Asked, upstream: Upstream | None) -> Runner:
+    def _runner(self, target: Target, asked: AppMatch, upstream: Upstream | None) -> HedgeAttempt:
         address = self._address(asked, target)
         head = upstream_head(self._request, self._exchange.endpoints, address, NO_BODY)
-        return Runner(target, head, self._connect_until(), upstream)
+        return HedgeAttempt(target, head, self._connect_until(), upstream)
 
     def _may_retry(self, outcome: Outcome, body: RequestBody) -> bool:
         """Written, and not a byte came back: only what may be done twice is sent again, and only from the budget."""
-        if outcome.fate is not Fate.NO_ANSWER or not self._safe or not body.replayable:
+        if outcome.fate is not RelayStatus.NO_ANSWER or not self._safe or not body.replayable:
             return False
         if self._retries >= self._context.config.retries_max or not self._may_send_again:
             self._context.not_retried["ingress_retries"] += 1

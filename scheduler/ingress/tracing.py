@@ -14,15 +14,15 @@ import trio
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import Address
 from mesh.http.messages import RequestHead
-from mesh.http.relay import Fate, Outcome, RequestBody, Upstream
+from mesh.http.relay import Outcome, RelayStatus, RequestBody, Upstream
 from mesh.tracing.context import HEADER, STATE_HEADER, TraceContext, context_of
 from mesh.tracing.sampling import Sampler
 from mesh.tracing.spans import AddSpans, OpenSpan, Span
-from scheduler.ingress.accounts import BY_CLIENT, FINE, End, RequestRecord
 from scheduler.ingress.context import IngressContext
-from scheduler.ingress.routes import Asked, Target
-from scheduler.ingress.serving import Serving
-from scheduler.ingress.shortcut import Taken
+from scheduler.ingress.fast_path import FastPathRequest
+from scheduler.ingress.request_log import BY_CLIENT, FINE, End, RequestRecord
+from scheduler.ingress.routes import AppMatch, Target
+from scheduler.ingress.serving import ProxyRequest
 
 SERVICE = "freecloud-ingress"
 
@@ -44,20 +44,24 @@ class IngressTracer:
         caller = context_of(request.headers) if request.header(HEADER) is not None else None
         return self._sampler.sample(now, caller)
 
-    def serving(self, context: IngressContext, exchange: Exchange, taken: Taken | None) -> Serving | None:
-        """Return the `Serving` for a sampled request, or None. The fast path has sampled the requests that it took."""
+    def serving(
+        self, context: IngressContext, exchange: Exchange, taken: FastPathRequest | None
+    ) -> ProxyRequest | None:
+        """Return the `ProxyRequest` for a sampled request, or None. The fast path has sampled the requests that it
+        took.
+        """
         parent = self.sample(trio.current_time(), exchange.request) if taken is None else taken.trace
-        return None if parent is None else TracedServing(context, exchange, taken, parent, self._add_spans)
+        return None if parent is None else TracedProxyRequest(context, exchange, taken, parent, self._add_spans)
 
 
-class TracedServing(Serving):
+class TracedProxyRequest(ProxyRequest):
     """One sampled request. Its spans are exported together when it ends."""
 
     def __init__(
         self,
         context: IngressContext,
         exchange: Exchange,
-        taken: Taken | None,
+        taken: FastPathRequest | None,
         parent: TraceContext,
         add_spans: AddSpans,
     ) -> None:
@@ -103,11 +107,11 @@ class TracedServing(Serving):
         self._found_none |= target is None
         return target
 
-    def _address(self, asked: Asked, target: Target) -> Address:
+    def _address(self, asked: AppMatch, target: Target) -> Address:
         address = super()._address(asked, target)
         return Address(address.prefix, (*address.extra, (HEADER, self._try_span(target).context.traceparent())))
 
-    async def _relay(self, upstream: Upstream | None, body: RequestBody, asked: Asked) -> Outcome | None:
+    async def _relay(self, upstream: Upstream | None, body: RequestBody, asked: AppMatch) -> Outcome | None:
         self._try_span(self._at)  # connecting is part of the try
         outcome, result = None, "cancelled"
         try:
@@ -137,7 +141,7 @@ class TracedServing(Serving):
 
     def _finish_try(self, span: OpenSpan, result: str, status: int) -> None:
         span.attributes["freecloud.result"] = result
-        if result not in (Fate.SERVED.value, "cancelled"):
+        if result not in (RelayStatus.SERVED.value, "cancelled"):
             span.attributes["error.type"] = result
         span.describe_http(self._request.method, "", status)
         if result != "unreachable" or len(self._children) < CHILD_SPANS_MAX:

@@ -16,13 +16,13 @@ from mesh.http.streams import ByteStream
 from mesh.http.visitors import VISITOR_FIELD
 from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
-from scheduler.ingress.accounts import End
 from scheduler.ingress.context import HOLD_FIELD, WAKE_HOLD_S
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import CHALLENGE_PATH
 from scheduler.ingress.public_tunnels import PUBLIC_KIND
-from scheduler.ingress.routes import AppRoute, Asked, Scaling, Target, find_app
-from scheduler.ingress.serving import Serving
+from scheduler.ingress.request_log import End
+from scheduler.ingress.routes import AppMatch, AppRoute, Scaling, Target, find_app
+from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.upstreams import TunnelOpener
 
 HOLD_S = WAKE_HOLD_S
@@ -58,7 +58,7 @@ class GatewayUpstreams:
         return await self._peers.open_tunnel(target.node, PUBLIC_KIND, b"", deadline=deadline)
 
 
-class ForwardingServing(Serving):
+class GatewayProxyRequest(ProxyRequest):
     """One request at an untrusted gateway. The route table's `fallback` has the linked trusted nodes."""
 
     async def run(self) -> None:
@@ -68,7 +68,7 @@ class ForwardingServing(Serving):
             self.end, self._status = End.REFUSED, 400
         else:
             self._context.budget.note_request(trio.current_time())
-            await self._serve(Asked("", b""))
+            await self._serve(AppMatch("", b""))
 
     def _is_decided_here(self) -> bool:
         """Check whether the request is for a known public app. The orders may be stale, so no other is refused here."""
@@ -78,20 +78,20 @@ class ForwardingServing(Serving):
         asked = find_app(request.host, request.path, names.suffixes, names.hosts)
         if asked is None:
             return request.path == b"/" and bool(routes.apps) and not routes.fallback
-        return not isinstance(asked, Asked) or asked.app in routes.apps
+        return not isinstance(asked, AppMatch) or asked.app in routes.apps
 
     def _route(self) -> AppRoute:
         route = super()._route() or AppRoute(self._app, (), (), 0)
         return replace(route, suspected=self._context.routes.fallback)
 
-    def _address(self, asked: Asked, target: Target) -> Address:
+    def _address(self, asked: AppMatch, target: Target) -> Address:
         if target.replica_id:
             return super()._address(asked, target)
         client = self._exchange.endpoints.client
         hold = HOLD_FIELD, b"%d" % max(0, 1000 * (self._began + HOLD_S - trio.current_time()))
         return Address(b"", ((VISITOR_FIELD, client[0].encode()), hold) if client else (hold,))
 
-    async def _try(self, target: Target, body: RequestBody, asked: Asked) -> Outcome | None:
+    async def _try(self, target: Target, body: RequestBody, asked: AppMatch) -> Outcome | None:
         self._count_as_waiting(bool(target.replica_id))  # a trusted node counts the requests that it gets
         return await super()._try(target, body, asked)
 

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.planning.model import LONG_SEEN, ClusterView, NodeFacts, Sightings
+from scheduler.planning.model import LONG_SEEN, ClusterView, LeaderObservations, NodeFacts
 
 
 def look(
-    now: float, state: LedgerState, seen_by_gossip: Mapping[NodeId, MemberView], seen: Sightings = LONG_SEEN
+    now: float, state: LedgerState, seen_by_gossip: Mapping[NodeId, MemberView], seen: LeaderObservations = LONG_SEEN
 ) -> ClusterView:
     """The view that `reconcile` and the explanations are made from; later changes do not reach it."""
     return ClusterView(

@@ -6,9 +6,9 @@ from collections.abc import Container, Mapping, Sequence
 
 from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
 from mesh.names import NodeId
-from scheduler.planning.filters import Wish, refusal
+from scheduler.planning.filters import PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, Condition, condition_of
-from scheduler.planning.placement import Landscape, Placed, Unplaced, place
+from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced, place
 
 RETRY_S = 600.0
 """The time between attempts to start an app whose deploys have all failed."""
@@ -26,7 +26,7 @@ def eviction_reason(app: str) -> str:
 class Evictor:
     """Evicts replicas of apps that have never run successfully, to free capacity during one planning pass."""
 
-    def __init__(self, view: ClusterView, landscape: Landscape) -> None:
+    def __init__(self, view: ClusterView, landscape: ClusterAllocation) -> None:
         self._view = view
         self._landscape = landscape
         self.never_ran = _never_ran(view)
@@ -42,14 +42,14 @@ class Evictor:
                 if reason := self._leftover_reason(app, replica, newer=len(replicas) - position - 1):
                     self._evict(replica, reason)
 
-    def place(self, wish: Wish, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
+    def place(self, wish: PlacementRequest, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
         """Choose a node. If none has free room, evict replicas of failed apps from one."""
         answer, victims = self._choose(wish, prefer)
         for victim in victims:
             self._evict(victim, eviction_reason(wish.app))
         return answer
 
-    def can_place(self, wish: Wish) -> bool:
+    def can_place(self, wish: PlacementRequest) -> bool:
         """Return whether `place` would find a node, without evicting anything."""
         return isinstance(self._choose(wish, ())[0], Placed)
 
@@ -67,7 +67,7 @@ class Evictor:
             return f"{self._view.name_of(replica.node)} is being drained"
         return "its release failed, and a newer replica retries it" if newer >= app.replicas > 0 else ""
 
-    def _choose(self, wish: Wish, prefer: Container[NodeId]) -> tuple[Placed | Unplaced, list[Assignment]]:
+    def _choose(self, wish: PlacementRequest, prefer: Container[NodeId]) -> tuple[Placed | Unplaced, list[Assignment]]:
         """Return a node and the replicas that must leave it. The landscape is the same afterwards."""
         answer = place(self._landscape, wish, prefer)
         if isinstance(answer, Placed) or self.is_failed(wish.app):  # two failed apps would evict each other in turns

@@ -26,7 +26,7 @@ HOLDERS_NAMED = 5
 
 
 @dataclass(slots=True)
-class NodeRoom:
+class NodeAllocation:
     """A node's status and reserved resources, updated as a planning pass places replicas on it."""
 
     member: Member
@@ -64,10 +64,10 @@ class NodeRoom:
         self.disk_of_app[app] = self.disk_of_app.get(app, 0) + sign * resources.disk_bytes
 
 
-def empty_room(view: ClusterView, member: Member) -> NodeRoom:
+def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
     """Return a member as a place that has no replicas yet."""
     node_id = member.node_id
-    return NodeRoom(
+    return NodeAllocation(
         member,
         view.facts(node_id),
         view.outs.get(node_id),
@@ -79,7 +79,7 @@ def empty_room(view: ClusterView, member: Member) -> NodeRoom:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class PlacementRequest:
     """A request to place one replica or one-off command of a release on some node."""
 
     app: str
@@ -90,18 +90,18 @@ class Wish:
     one_off: bool = False  # a release command or a cron run
 
 
-Filter = Callable[[NodeRoom, Wish], str | None]
+Filter = Callable[[NodeAllocation, PlacementRequest], str | None]
 
 
-def removed(room: NodeRoom, wish: Wish) -> str | None:
+def removed(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return "was removed from the mesh" if room.member.status is MemberStatus.REMOVED else None
 
 
-def out(room: NodeRoom, wish: Wish) -> str | None:
+def out(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return f"is marked out ({room.out.reason})" if room.out is not None else None
 
 
-def draining(room: NodeRoom, wish: Wish) -> str | None:
+def draining(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return "is being drained" if room.member.status is MemberStatus.DRAINING else None
 
 
@@ -114,7 +114,7 @@ _STATES = {
 }
 
 
-def heard(room: NodeRoom, wish: Wish) -> str | None:
+def heard(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if room.facts.state is MemberState.UNKNOWN and only_stores_files(room):
         which = "it is" if room.member.feature_level < UNTRUSTED_APPS_LEVEL else "every trusted node is"
         return f"is untrusted and only stores files until {which} upgraded"
@@ -123,17 +123,17 @@ def heard(room: NodeRoom, wish: Wish) -> str | None:
     return "has not reported its capacity yet" if room.facts.record is None else None
 
 
-def only_stores_files(room: NodeRoom) -> bool:
+def only_stores_files(room: NodeAllocation) -> bool:
     return not room.member.trusted and not takes_orders(room.member, room.mesh_level)
 
 
-def takes_apps(room: NodeRoom, wish: Wish) -> str | None:
+def takes_apps(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if room.record.takes_apps:
         return None
     return "does not run apps" if room.member.trusted else "has no sandbox and was not started with --unsandboxed"
 
 
-def untrusted_limits(room: NodeRoom, wish: Wish) -> str | None:
+def untrusted_limits(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if room.member.trusted:
         return None
     if room.record.sandbox == "none" and (others := sorted((+room.apps).keys() - {wish.app})):
@@ -145,13 +145,13 @@ def untrusted_limits(room: NodeRoom, wish: Wish) -> str | None:
     return None
 
 
-def trusted(room: NodeRoom, wish: Wish) -> str | None:
+def trusted(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     if wish.one_off and not room.member.trusted:
         return "is untrusted, and release commands and cron jobs run only on trusted nodes"
     return distrust(wish.manifest, room.member, room.is_hosted)
 
 
-def constraints(room: NodeRoom, wish: Wish) -> str | None:
+def constraints(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     labels = dict(room.member.labels)
     for key, wanted in wish.manifest.constraints:
         if labels.get(key) != wanted:
@@ -163,7 +163,7 @@ def constraints(room: NodeRoom, wish: Wish) -> str | None:
     return None
 
 
-def interpreter(room: NodeRoom, wish: Wish) -> str | None:
+def interpreter(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """Nodes of older versions report no programs, and are allowed."""
     for program, key in needed_programs(wish.manifest) if room.record.programs else ():
         if program not in room.record.programs:
@@ -171,7 +171,7 @@ def interpreter(room: NodeRoom, wish: Wish) -> str | None:
     return None
 
 
-def cpu(room: NodeRoom, wish: Wish) -> str | None:
+def cpu(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """On an untrusted node, or one with less than a core, a replica may share the CPU of the one that it replaces.
 
     A free container has room for one replica, and could otherwise never get a new release.
@@ -187,7 +187,7 @@ def cpu(room: NodeRoom, wish: Wish) -> str | None:
     return f"has {max(left, 0):.3g} of {has:g} CPUs free, but the app needs {wanted:g}{holders}"
 
 
-def memory(room: NodeRoom, wish: Wish) -> str | None:
+def memory(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return _lack(
         "memory",
         room.record.memory_bytes - room.memory_used_bytes,
@@ -196,7 +196,7 @@ def memory(room: NodeRoom, wish: Wish) -> str | None:
     )
 
 
-def disk(room: NodeRoom, wish: Wish) -> str | None:
+def disk(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """What runs there may have taken its share of the free bytes already: counted twice, which only errs on the
     safe side, because a full disk is every neighbour's failure."""
     return _lack(
@@ -204,7 +204,7 @@ def disk(room: NodeRoom, wish: Wish) -> str | None:
     )
 
 
-def troubled(room: NodeRoom, wish: Wish) -> str | None:
+def troubled(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return f"recently failed to run release {wish.release}" if room.member.node_id in wish.troubled else None
 
 
@@ -244,7 +244,7 @@ STAYING: tuple[Filter, ...] = (draining, trusted, constraints)
 """Reasons for which a replica that runs there already has to move: what an operator said, never what was measured."""
 
 
-def refusal(room: NodeRoom, wish: Wish, filters: tuple[Filter, ...] = FILTERS) -> str | None:
+def refusal(room: NodeAllocation, wish: PlacementRequest, filters: tuple[Filter, ...] = FILTERS) -> str | None:
     """The first reason against this node, or None: it may."""
     for each in filters:
         reason = each(room, wish)

@@ -49,7 +49,7 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True)
-class Gone:
+class NodeAbsence:
     """The time at which the leader first saw that a node was marked out (declared failed) or removed.
 
     `mark` identifies the absence. It changes if the node returned and failed again between two planning passes.
@@ -60,7 +60,7 @@ class Gone:
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class ReleaseFailure:
     """A release's failure on one node: when the leader first saw it, and the status that the replica reported."""
 
     at: float
@@ -86,25 +86,25 @@ class FirstFailure:
 
 
 @dataclass(frozen=True, slots=True)
-class Sightings:
+class LeaderObservations:
     """The events that the current leader has observed, timed on its own clock; see `scheduler.planning.timers`.
 
     A new leader has no history, so its timers start when it takes over. That can only lengthen a wait, which is safe.
     """
 
     led_since: float
-    gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # marked out or removed
+    gone: Mapping[NodeId, NodeAbsence] = field(default_factory=dict)  # marked out or removed
     vacated: Mapping[str, float] = field(default_factory=dict)  # app → since when its last assignment is no more
     progress: Mapping[str, Progress] = field(default_factory=dict)
-    trouble: Mapping[tuple[str, int, NodeId], Trouble] = field(default_factory=dict)  # by app, release, node
+    trouble: Mapping[tuple[str, int, NodeId], ReleaseFailure] = field(default_factory=dict)  # by app, release, node
     assignments: Mapping[str, Assignment] = field(default_factory=dict)  # at the last look
-    run_nodes_gone: Mapping[NodeId, Gone] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
+    run_nodes_gone: Mapping[NodeId, NodeAbsence] = field(default_factory=dict)  # as `gone`, for nodes with one-off runs
     first_failures: Mapping[str, FirstFailure] = field(default_factory=dict)  # by app, during its rollout
     pauses: Mapping[str, Pause] = field(default_factory=dict)  # by app
     presumed_serving: frozenset[Assignment] = frozenset()  # healthy once or older than this leader; no failure since
 
 
-LONG_SEEN = Sightings(led_since=-inf)
+LONG_SEEN = LeaderObservations(led_since=-inf)
 """For a plan that is only shown: no waiting that comes from a change of leader."""
 
 
@@ -120,7 +120,7 @@ class ClusterView:
     memories: Mapping[NodeId, Memory]
     members: Mapping[NodeId, Member]
     gossip: Mapping[NodeId, NodeFacts]
-    seen: Sightings = LONG_SEEN
+    seen: LeaderObservations = LONG_SEEN
     runs: Mapping[str, AppRuns] = field(default_factory=dict)
     wall_ms: int = 0  # the wall clock, used only for cron; 0: plan no cron runs
     hosted: frozenset[NodeId] = frozenset()

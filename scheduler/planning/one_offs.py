@@ -18,9 +18,9 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import CronJob, Manifest, Spread
 from scheduler.manifest.schedule import next_slot, previous_slot
 from scheduler.planning.eviction import Evictor
-from scheduler.planning.filters import Wish, constraints, refusal, removed
-from scheduler.planning.model import ClusterView, Gone, Plan, Reason, Sightings
-from scheduler.planning.placement import Landscape, Placed, Unplaced
+from scheduler.planning.filters import PlacementRequest, constraints, refusal, removed
+from scheduler.planning.model import ClusterView, LeaderObservations, NodeAbsence, Plan, Reason
+from scheduler.planning.placement import ClusterAllocation, Placed, Unplaced
 from scheduler.planning.rollout import deadline, early_failure, failed
 
 LOST_AFTER_S = 75.0
@@ -45,13 +45,13 @@ def serving_release(app: App) -> int:
     return app.current if app.state is ReleaseState.STABLE else app.previous_stable
 
 
-def observe_runs(before: Sightings, seen: Sightings, view: ClusterView) -> Sightings:
+def observe_runs(before: LeaderObservations, seen: LeaderObservations, view: ClusterView) -> LeaderObservations:
     """Add to `seen` since when the nodes of runs are gone, and suspend the deadline of rollouts that wait for one."""
     gone = {}
     for run in view.active_runs():
         if view.is_gone(run.node):
             known, mark = before.run_nodes_gone.get(run.node), view.gone_mark(run.node)
-            gone[run.node] = known if known is not None and known.mark == mark else Gone(mark, view.now)
+            gone[run.node] = known if known is not None and known.mark == mark else NodeAbsence(mark, view.now)
     progress = {name: last for name, last in seen.progress.items() if not _awaits_run(view, view.apps[name])}
     return replace(seen, progress=progress, run_nodes_gone=gone)
 
@@ -112,7 +112,7 @@ def _describe_missed(schedule: str, after_ms: int, last_ms: int) -> str:
 class RunPlanner:
     """Collects the Raft entries for release commands and cron jobs during one call of `reconcile`."""
 
-    def __init__(self, view: ClusterView, landscape: Landscape, evictor: Evictor, manifests: Manifests) -> None:
+    def __init__(self, view: ClusterView, landscape: ClusterAllocation, evictor: Evictor, manifests: Manifests) -> None:
         self._view = view
         self._landscape = landscape
         self._evictor = evictor
@@ -236,12 +236,14 @@ class RunPlanner:
             self._landscape.add(answer.node, app.name, release)
         return answer
 
-    def _wish(self, app: App, release: int) -> Wish:
+    def _wish(self, app: App, release: int) -> PlacementRequest:
         manifest = replace(self._manifests[app.name, release], spread=Spread.NONE)
-        wish = Wish(app.name, release, self._view.releases[app.name, release].bundle, manifest, one_off=True)
+        wish = PlacementRequest(
+            app.name, release, self._view.releases[app.name, release].bundle, manifest, one_off=True
+        )
         return replace(wish, manifest=replace(manifest, constraints=())) if self._is_pinned_away(wish) else wish
 
-    def _is_pinned_away(self, wish: Wish) -> bool:
+    def _is_pinned_away(self, wish: PlacementRequest) -> bool:
         """Return whether the constraints select only untrusted nodes. They then do not apply to one-off runs."""
         if not wish.manifest.untrusted and not wish.manifest.hosted:
             return False

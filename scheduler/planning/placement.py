@@ -12,7 +12,7 @@ from consensus.ledger.records import Assignment
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind, Resources, Spread
-from scheduler.planning.filters import NodeRoom, Wish, empty_room, refusal
+from scheduler.planning.filters import NodeAllocation, PlacementRequest, empty_room, refusal
 from scheduler.planning.model import ClusterView
 from scheduler.planning.scores import score
 
@@ -40,7 +40,7 @@ class Unplaced:
         return "; ".join(parts[:6]) + (f"; and {len(parts) - 6} more" if len(parts) > 6 else "")
 
 
-class Landscape:
+class ClusterAllocation:
     """The resources reserved on every node, updated as one planning pass adds and removes replicas.
 
     Args:
@@ -57,10 +57,10 @@ class Landscape:
         for run in view.active_runs():
             self.add(run.node, run.app, run.release)
 
-    def room(self, node_id: NodeId) -> NodeRoom | None:
+    def room(self, node_id: NodeId) -> NodeAllocation | None:
         return self._rooms.get(node_id)
 
-    def rooms(self) -> Iterable[NodeRoom]:
+    def rooms(self) -> Iterable[NodeAllocation]:
         return self._rooms.values()
 
     def add(self, node_id: NodeId, app: str, release: int, sign: int = 1) -> None:
@@ -79,14 +79,14 @@ class Landscape:
             if room is not None:
                 room.of_app[app] = count
 
-    def put(self, node_id: NodeId, wish: Wish, sign: int = 1) -> None:
+    def put(self, node_id: NodeId, wish: PlacementRequest, sign: int = 1) -> None:
         """Follow a placement, or with sign -1 forget one that was only tried."""
         room = self._rooms[node_id]
         room.take(wish.app, wish.manifest.resources, sign)
         room.of_app[wish.app] = room.of_app.get(wish.app, 0) + sign
 
 
-def place(landscape: Landscape, wish: Wish, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
+def place(landscape: ClusterAllocation, wish: PlacementRequest, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
     """The best node for one more replica, or every node's reason against it. Eligible nodes in `prefer` win."""
     refusals = []
     able = []
@@ -104,12 +104,12 @@ def place(landscape: Landscape, wish: Wish, prefer: Container[NodeId] = ()) -> P
     return Placed(best.member.node_id, _why(best, wish, zones, len(able)))
 
 
-def zone_of(room: NodeRoom) -> str:
+def zone_of(room: NodeAllocation) -> str:
     """A node that was given no zone shares its fate with nobody we know of: it is a zone of its own."""
     return room.member.zone or f"node:{room.member.node_id}"
 
 
-def by_zone(landscape: Landscape, wish: Wish) -> Counter[str]:
+def by_zone(landscape: ClusterAllocation, wish: PlacementRequest) -> Counter[str]:
     """Replicas of the wish's app that stay, by zone."""
     zones: Counter[str] = Counter()
     for room in landscape.rooms():
@@ -117,13 +117,15 @@ def by_zone(landscape: Landscape, wish: Wish) -> Counter[str]:
     return zones
 
 
-def _rank(room: NodeRoom, wish: Wish, zones: Counter[str]) -> tuple[bool, tuple[int, int], bool, float, NodeId]:
+def _rank(
+    room: NodeAllocation, wish: PlacementRequest, zones: Counter[str]
+) -> tuple[bool, tuple[int, int], bool, float, NodeId]:
     """Rank a node; higher is better. A worker would keep a node from sleeping, and any replica would wake it."""
     keeps_awake = room.may_sleep and wish.manifest.kind is AppKind.WORKER
     return not keeps_awake, _spread_rank(room, wish, zones), not room.is_asleep, score(room, wish), room.member.node_id
 
 
-def _spread_rank(room: NodeRoom, wish: Wish, zones: Counter[str]) -> tuple[int, int]:
+def _spread_rank(room: NodeAllocation, wish: PlacementRequest, zones: Counter[str]) -> tuple[int, int]:
     """Higher is better: fewer of this app in the zone, then fewer on the node."""
     here = room.of_app.get(wish.app, 0)
     match wish.manifest.spread:
@@ -135,7 +137,7 @@ def _spread_rank(room: NodeRoom, wish: Wish, zones: Counter[str]) -> tuple[int, 
             return 0, 0
 
 
-def _why(room: NodeRoom, wish: Wish, zones: Counter[str], able: int) -> str:
+def _why(room: NodeAllocation, wish: PlacementRequest, zones: Counter[str], able: int) -> str:
     text = f"best of {able} eligible nodes" if able > 1 else "the only eligible node"
     if wish.manifest.spread is Spread.ZONE and room.member.zone:
         text += f"; zone {room.member.zone} had {_replicas(zones[zone_of(room)])} of {wish.app}"

@@ -10,7 +10,7 @@ from consensus.ledger.ledger_state import LedgerState
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.planning.cluster_view import look
-from scheduler.planning.model import Plan, Sightings
+from scheduler.planning.model import LeaderObservations, Plan
 from scheduler.planning.one_offs import observe_runs
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.timers import observe
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from scheduler.planning.rebalancing import Rebalancer
 
 
-class Reign:
+class TermPlanner:
     """Computes the leader's scheduling plans, and keeps its timers between them for one Raft term.
 
     Args:
@@ -29,7 +29,7 @@ class Reign:
     def __init__(self, rebalance_after_s: float = 0.0) -> None:
         self._rebalance_after_s = rebalance_after_s
         self._rebalancer: Rebalancer | None = None
-        self._seen: Sightings | None = None
+        self._seen: LeaderObservations | None = None
         self._term = 0
 
     def end(self) -> None:
@@ -50,7 +50,7 @@ class Reign:
         """
         if self._seen is None or term != self._term:
             # Another led meanwhile, perhaps unnoticed: what it did between two looks was not seen.
-            self._seen, self._term, self._rebalancer = Sightings(led_since=now), term, None
+            self._seen, self._term, self._rebalancer = LeaderObservations(led_since=now), term, None
         view = look(now, state, sights, self._seen)
         self._seen = observe_runs(self._seen, observe(self._seen, view), view)
         view = replace(view, seen=self._seen, wall_ms=wall_ms)

@@ -21,9 +21,9 @@ from gossip.members import MemberState
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Spread
-from scheduler.planning.filters import Wish, refusal
+from scheduler.planning.filters import PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, Condition, Plan, condition_of, is_preparing
-from scheduler.planning.placement import Landscape, by_zone, zone_of
+from scheduler.planning.placement import ClusterAllocation, by_zone, zone_of
 from scheduler.planning.rollout import REASON_CHARACTERS_MAX, wanted
 from scheduler.planning.scores import score
 from scheduler.planning.spread import Move, move_in_progress, move_reason
@@ -188,19 +188,19 @@ def is_movable(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
     return is_current and len(placed) == wanted(app, manifest) and _are_healthy(view, placed)
 
 
-def landscape_of(view: ClusterView) -> Landscape:
+def landscape_of(view: ClusterView) -> ClusterAllocation:
     manifests = ((key, view.manifest_of(*key)) for key in view.releases)
-    return Landscape(view, {key: manifest.resources for key, manifest in manifests if manifest is not None})
+    return ClusterAllocation(view, {key: manifest.resources for key, manifest in manifests if manifest is not None})
 
 
 def best_move(
-    view: ClusterView, landscape: Landscape, app: App, placed: list[Assignment], nodes: Container[NodeId]
+    view: ClusterView, landscape: ClusterAllocation, app: App, placed: list[Assignment], nodes: Container[NodeId]
 ) -> Candidate | None:
     """Find the move to one of these nodes that improves the spread of a movable app the most."""
     manifest = view.manifest_of(app.name, app.current)
     assert manifest is not None
     troubled = frozenset(node for name, number, node in view.seen.trouble if (name, number) == (app.name, app.current))
-    wish = Wish(app.name, app.current, view.releases[app.name, app.current].bundle, manifest, troubled)
+    wish = PlacementRequest(app.name, app.current, view.releases[app.name, app.current].bundle, manifest, troubled)
     landscape.set_staying(app.name, placed)
     zones = by_zone(landscape, wish)
     newest = {one.node: one for one in sorted(placed, key=lambda one: one.index) if not view.is_asleep(one.node)}

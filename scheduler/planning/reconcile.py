@@ -20,7 +20,7 @@ from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.eviction import RETRY_S, Evictor
-from scheduler.planning.filters import STAYING, Wish, refusal
+from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.model import (
     EXCLUSIVE_WAIT_S,
     ClusterView,
@@ -32,7 +32,7 @@ from scheduler.planning.model import (
     is_of_another_memory,
 )
 from scheduler.planning.one_offs import RunPlanner, is_held
-from scheduler.planning.placement import Landscape, Placed
+from scheduler.planning.placement import ClusterAllocation, Placed
 from scheduler.planning.rollout import (
     Removal,
     Step,
@@ -57,7 +57,7 @@ def reconcile(view: ClusterView) -> Plan:
     """What to propose on this view, in this order."""
     draft = _Draft(view)
     manifests = _manifests(view, draft)
-    draft.landscape = Landscape(view, {key: manifest.resources for key, manifest in manifests.items()})
+    draft.landscape = ClusterAllocation(view, {key: manifest.resources for key, manifest in manifests.items()})
     evictor = draft.evictor = Evictor(view, draft.landscape)
     evictor.evict_leftovers()
     by_app: dict[str, list[Assignment]] = {}
@@ -95,7 +95,7 @@ class _Draft:
     """The plan under construction during one call of `reconcile`."""
 
     view: ClusterView
-    landscape: Landscape = field(init=False)
+    landscape: ClusterAllocation = field(init=False)
     evictor: Evictor = field(init=False)
     entries: list[Entry] = field(default_factory=list)
     reasons: list[Reason] = field(default_factory=list)
@@ -142,7 +142,7 @@ class _AppPlan:
         seen = self._view.seen
         troubled = (node for name, number, node in seen.trouble if (name, number) == (app.name, app.current))
         release = self._view.releases[app.name, app.current]
-        self._wish = Wish(app.name, app.current, release.bundle, manifest, frozenset(troubled))
+        self._wish = PlacementRequest(app.name, app.current, release.bundle, manifest, frozenset(troubled))
         self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
         self._replicas = [self._judged(assignment) for assignment in assignments]
         self._entries_before = len(draft.entries)

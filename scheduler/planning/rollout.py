@@ -26,7 +26,16 @@ from gossip.record import ReplicaHealth
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, Rollout
-from scheduler.planning.filters import Wish, draining, empty_room, heard, only_stores_files, out, refusal, trusted
+from scheduler.planning.filters import (
+    PlacementRequest,
+    draining,
+    empty_room,
+    heard,
+    only_stores_files,
+    out,
+    refusal,
+    trusted,
+)
 from scheduler.planning.model import ClusterView, Condition, Progress, Replica, condition_of
 from scheduler.planning.placement import Unplaced
 
@@ -214,7 +223,7 @@ def failed(app: App, manifest: Manifest, cause: str, *, can_return: bool) -> Set
     return SetApp(app.current, after)
 
 
-def early_failure(view: ClusterView, wish: Wish, replicas: Sequence[Replica]) -> str:
+def early_failure(view: ClusterView, wish: PlacementRequest, replicas: Sequence[Replica]) -> str:
     """Return why a rollout should fail without waiting for its deadline, or "".
 
     It fails when most of its replicas report that they cannot start and none is healthy. Failures on a single node
@@ -266,7 +275,7 @@ def _fails_with(view: ClusterView, assignment: Assignment, cause: str) -> bool:
     return _REPEATED.sub("", latest) == _REPEATED.sub("", cause)
 
 
-def _never_placeable(view: ClusterView, wish: Wish) -> str:
+def _never_placeable(view: ClusterView, wish: PlacementRequest) -> str:
     """Return why no node could run the release even if it ran nothing else; "" if one could, or is not available."""
     refusals = []
     for _, member in sorted(view.members.items()):

@@ -8,33 +8,33 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from scheduler.planning.filters import NodeRoom, Wish
+from scheduler.planning.filters import NodeAllocation, PlacementRequest
 
 SHORT_NAME_LENGTH = 16
 """Hex digits by which a record names a bundle (gossip.record)."""
 
-Score = Callable[[NodeRoom, Wish], float]
+Score = Callable[[NodeAllocation, PlacementRequest], float]
 
 
-def free_memory(room: NodeRoom, wish: Wish) -> float:
+def free_memory(room: NodeAllocation, wish: PlacementRequest) -> float:
     """What would be left with the replica there, so that a small node is not taken for a roomy one while empty."""
     used_bytes = room.memory_used_bytes + wish.manifest.resources.memory_bytes
     return _share(room.record.memory_bytes - used_bytes, room.record.memory_bytes)
 
 
-def free_cpu(room: NodeRoom, wish: Wish) -> float:
+def free_cpu(room: NodeAllocation, wish: PlacementRequest) -> float:
     return _share(room.record.cpus - room.cpu_used - wish.manifest.resources.cpu, room.record.cpus)
 
 
-def idle(room: NodeRoom, wish: Wish) -> float:
+def idle(room: NodeAllocation, wish: PlacementRequest) -> float:
     return 1.0 - _share(room.record.load_percent, 100)
 
 
-def few_replicas(room: NodeRoom, wish: Wish) -> float:
+def few_replicas(room: NodeAllocation, wish: PlacementRequest) -> float:
     return 1.0 / (1 + room.replicas)
 
 
-def has_bundle(room: NodeRoom, wish: Wish) -> float:
+def has_bundle(room: NodeAllocation, wish: PlacementRequest) -> float:
     return 1.0 if wish.bundle[:SHORT_NAME_LENGTH] in room.record.bundles else 0.0
 
 
@@ -47,7 +47,7 @@ SCORES: tuple[tuple[float, Score], ...] = (
 )
 
 
-def score(room: NodeRoom, wish: Wish) -> float:
+def score(room: NodeAllocation, wish: PlacementRequest) -> float:
     """The weighted mean of all scores, 0 to 1."""
     total = sum(weight for weight, _ in SCORES)
     return sum(weight * each(room, wish) for weight, each in SCORES) / total

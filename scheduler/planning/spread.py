@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from consensus.ledger.records import App, Assignment, ReleaseState
 from scheduler.manifest.manifest import Manifest, Spread, decode_manifest
-from scheduler.planning.filters import Wish
+from scheduler.planning.filters import PlacementRequest
 from scheduler.planning.model import ClusterView
-from scheduler.planning.placement import Landscape, Placed, place
+from scheduler.planning.placement import ClusterAllocation, Placed, place
 from scheduler.planning.rollout import wanted
 
 
@@ -47,10 +47,10 @@ def crowded(view: ClusterView, app: App) -> str:
     manifest = manifests[app.name, app.current]
     if manifest.spread is Spread.NONE:
         return ""
-    landscape = Landscape(view, {key: each.resources for key, each in manifests.items()})
+    landscape = ClusterAllocation(view, {key: each.resources for key, each in manifests.items()})
     landscape.set_staying(app.name, placed[1:])
     bundle = view.releases[app.name, app.current].bundle
-    best = place(landscape, Wish(app.name, app.current, bundle, manifest))
+    best = place(landscape, PlacementRequest(app.name, app.current, bundle, manifest))
     if not isinstance(best, Placed) or best.node in nodes:
         return ""
     name = view.members[placed[0].node].name

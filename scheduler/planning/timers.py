@@ -18,11 +18,11 @@ from scheduler.planning.model import (
     ClusterView,
     Condition,
     FirstFailure,
-    Gone,
+    LeaderObservations,
+    NodeAbsence,
     Pause,
     Progress,
-    Sightings,
-    Trouble,
+    ReleaseFailure,
     condition_of,
     is_preparing,
 )
@@ -36,9 +36,9 @@ TROUBLE_S = 600.0
 """How long a node is avoided for a release that failed there; a broken app makes one tour of the mesh in that time."""
 
 
-def observe(before: Sightings, view: ClusterView) -> Sightings:
+def observe(before: LeaderObservations, view: ClusterView) -> LeaderObservations:
     """The sightings after this look; `view.seen` is not read."""
-    return Sightings(
+    return LeaderObservations(
         led_since=before.led_since,
         gone=_gone(before, view),
         vacated=_vacated(before, view),
@@ -51,7 +51,7 @@ def observe(before: Sightings, view: ClusterView) -> Sightings:
     )
 
 
-def _presumed_serving(before: Sightings, view: ClusterView) -> frozenset[Assignment]:
+def _presumed_serving(before: LeaderObservations, view: ClusterView) -> frozenset[Assignment]:
     """Remember which replicas may serve, because a restarted daemon reports even those as starting."""
     is_first_look = view.now <= before.led_since
 
@@ -65,7 +65,7 @@ def _presumed_serving(before: Sightings, view: ClusterView) -> frozenset[Assignm
     return frozenset(each for each in view.assignments.values() if each.app in unstable and may_serve(each))
 
 
-def _gone(before: Sightings, view: ClusterView) -> Mapping[NodeId, Gone]:
+def _gone(before: LeaderObservations, view: ClusterView) -> Mapping[NodeId, NodeAbsence]:
     found = {}
     for node in sorted({assignment.node for assignment in view.assignments.values()} | set(view.outs)):
         if view.is_gone(node):
@@ -73,12 +73,12 @@ def _gone(before: Sightings, view: ClusterView) -> Mapping[NodeId, Gone]:
     return found
 
 
-def _since(before: Sightings, view: ClusterView, node: NodeId) -> Gone:
+def _since(before: LeaderObservations, view: ClusterView, node: NodeId) -> NodeAbsence:
     known, mark = before.gone.get(node), view.gone_mark(node)
-    return known if known is not None and known.mark == mark else Gone(mark, view.now)
+    return known if known is not None and known.mark == mark else NodeAbsence(mark, view.now)
 
 
-def _vacated(before: Sightings, view: ClusterView) -> Mapping[str, float]:
+def _vacated(before: LeaderObservations, view: ClusterView) -> Mapping[str, float]:
     """When each app's latest ended assignment ended, as first noticed: never earlier than it really did.
 
     The replica of a node that is gone could not be told to stop, but neither could it go on: its time counts from
@@ -94,7 +94,7 @@ def _vacated(before: Sightings, view: ClusterView) -> Mapping[str, float]:
     return found
 
 
-def _progress(before: Sightings, view: ClusterView) -> Mapping[str, Progress]:
+def _progress(before: LeaderObservations, view: ClusterView) -> Mapping[str, Progress]:
     healthy, preparing = _healthy_of_current(view), _preparing(view)
     found = {}
     for name, app in view.apps.items():
@@ -134,7 +134,7 @@ def _healthy_of_current(view: ClusterView) -> dict[str, int]:
     return counted
 
 
-def _first_failures(before: Sightings, view: ClusterView) -> Mapping[str, FirstFailure]:
+def _first_failures(before: LeaderObservations, view: ClusterView) -> Mapping[str, FirstFailure]:
     rolling = {(name, app.current) for name, app in view.apps.items() if app.state is ReleaseState.ROLLING}
     found = {app: first for app, first in before.first_failures.items() if (app, first.assignment.release) in rolling}
     current = [each for each in view.assignments.values() if (each.app, each.release) in rolling]
@@ -144,11 +144,11 @@ def _first_failures(before: Sightings, view: ClusterView) -> Mapping[str, FirstF
     return found
 
 
-def _trouble(before: Sightings, view: ClusterView) -> Mapping[tuple[str, int, NodeId], Trouble]:
+def _trouble(before: LeaderObservations, view: ClusterView) -> Mapping[tuple[str, int, NodeId], ReleaseFailure]:
     found = {key: trouble for key, trouble in before.trouble.items() if trouble.at > view.now - TROUBLE_S}
     for assignment in view.assignments.values():
         if _is_in_trouble(view, assignment):
-            trouble = Trouble(view.now, assignment.replica_id, view.said_of(assignment), assignment.index)
+            trouble = ReleaseFailure(view.now, assignment.replica_id, view.said_of(assignment), assignment.index)
             found.setdefault((assignment.app, assignment.release, assignment.node), trouble)
     # An app that was removed leaves its numbers to the next one of its name.
     return {
@@ -158,12 +158,12 @@ def _trouble(before: Sightings, view: ClusterView) -> Mapping[tuple[str, int, No
     }
 
 
-def _is_retried(view: ClusterView, app: str, trouble: Trouble) -> bool:
+def _is_retried(view: ClusterView, app: str, trouble: ReleaseFailure) -> bool:
     """Return whether the user has restarted a failed app since this trouble. It may then use the same node again."""
     return has_only_failed(view.apps[app]) and trouble.index < view.runs_of(app).restart_index
 
 
-def _pauses(before: Sightings, view: ClusterView) -> Mapping[str, Pause]:
+def _pauses(before: LeaderObservations, view: ClusterView) -> Mapping[str, Pause]:
     """Keep an evicted app from taking room, and building again, each time that some is free for a moment."""
     failed = (app for app in view.apps.values() if has_only_failed(app))
     requests = {app.name: (app.current, app.replicas, view.runs_of(app.name).restart_index) for app in failed}

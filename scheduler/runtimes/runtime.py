@@ -56,7 +56,7 @@ class ResourceLimits:
 
 
 @dataclass(frozen=True, slots=True)
-class Allowance:
+class NodeAppLimits:
     """The per-replica limits set by the node's owner rather than the manifest: processes, descriptors and log sizes."""
 
     pids: int = PIDS_MAX
@@ -155,7 +155,7 @@ class RunFacts:
     exit: RunExit | None
     cgroups: tuple[str, ...] = ()
     secrets_folder: str = ""
-    reached: tuple[tuple[str, int], ...] = ()  # how often it ran into each limit of its `Allowance`, by the setting
+    reached: tuple[tuple[str, int], ...] = ()  # how often it ran into each limit of its `NodeAppLimits`, by the setting
     oom_kills: int = 0  # its processes that were killed for lack of memory, whether or not the run survived
     oom_message: str = ""  # describes such a kill, with the limit and advice
     grace_s: float = STOP_GRACE_S  # from its launch

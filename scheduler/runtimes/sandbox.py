@@ -56,7 +56,7 @@ PRIVATE_TMP_BYTES = 64 * 1024 * 1024
 """The size of a private /tmp, and of a private /dev/shm. Both are memory."""
 
 
-class Rung(Enum):
+class SandboxLevel(Enum):
     BUBBLEWRAP = "bubblewrap"
     UID = "uid"
     LANDLOCK = "landlock"
@@ -91,7 +91,7 @@ class Sandbox:
         shared_user: Whether apps under bubblewrap keep the uid of a root daemon, because no other uid is available.
     """
 
-    rung: Rung
+    rung: SandboxLevel
     seed: str
     interpreter: Interpreter
     shim_python: str
@@ -108,7 +108,7 @@ class Sandbox:
     @property
     def name(self) -> str:
         """What a person is told."""
-        if self.brokered or self.rung is Rung.NONE:
+        if self.brokered or self.rung is SandboxLevel.NONE:
             return self.rung.value
         return f"{self.rung.value}, {OPEN_NETWORK}"
 
@@ -124,7 +124,7 @@ class Sandbox:
             "database": launch.database,
             "local_ports": list(launch.local_ports),
             "supervised": self.supervised,
-            "unix_sockets": self.rung is Rung.BUBBLEWRAP,
+            "unix_sockets": self.rung is SandboxLevel.BUBBLEWRAP,
             "connect": numbers["connect"],
         }
 
@@ -137,11 +137,13 @@ class Sandbox:
     @property
     def has_own_users(self) -> bool:
         """Whether each replica runs as a user of its own."""
-        return self.rung is Rung.UID or (self.rung is Rung.BUBBLEWRAP and os.getuid() == 0 and not self.shared_user)
+        return self.rung is SandboxLevel.UID or (
+            self.rung is SandboxLevel.BUBBLEWRAP and os.getuid() == 0 and not self.shared_user
+        )
 
     def private_tmp(self) -> bool:
         """Whether /tmp is the app's own; elsewhere the replica needs a folder for it."""
-        return self.rung is Rung.BUBBLEWRAP
+        return self.rung is SandboxLevel.BUBBLEWRAP
 
     def wrap(self, launch: Launch, groups: tuple[str, ...] = ()) -> list[str]:
         """The command line that ends in the launch's command, confined. Writes files to the launch's run directory.
@@ -153,7 +155,7 @@ class Sandbox:
         inner = self._inner_options(launch)
         closed = (self.scoped or self.own_network) and not self.supervised
         match self.rung:
-            case Rung.BUBBLEWRAP:
+            case SandboxLevel.BUBBLEWRAP:
                 outer: dict[str, Any] = {"death_signal": 9, "oom_score": OOM_SCORE, "umask": 0o022}
                 outer |= {"close_from": SOCKETS_FD + 1, "cgroups": groups}
                 python = str(self.interpreter.path)
@@ -165,7 +167,7 @@ class Sandbox:
                     *_confine(python, CONFINE_INSIDE, inner),
                     *launch.command,
                 ]
-            case Rung.LANDLOCK:
+            case SandboxLevel.LANDLOCK:
                 # The host's /dev/shm stays closed: it holds the memory and secrets of other apps with the same uid.
                 private = [TMP, SHM] if self.own_mounts else []
                 inner["landlock"] = {
@@ -174,10 +176,10 @@ class Sandbox:
                 }
                 inner |= {"seccomp": "no-unix", "no_sysv_shm": not self.own_mounts}
                 inner["env_defaults"] = LANDLOCK_ENVIRONMENT
-            case Rung.UID:
+            case SandboxLevel.UID:
                 inner["scoped"] = self.scoped
                 inner["seccomp"] = "base" if closed else "no-unix"
-            case Rung.NONE:
+            case SandboxLevel.NONE:
                 del inner["seccomp"], inner["drop_capabilities"]
         if self.own_mounts:
             inner["mounts"] = self._mounts(launch)
@@ -223,9 +225,9 @@ class Sandbox:
         A directory that the app's user cannot enter, such as /root, is replaced by one that holds only the app's paths.
         """
         readable, writable = self._readable(launch), _writable(launch)
-        private = [SHM] if self.rung is Rung.UID else [TMP, SHM]
+        private = [SHM] if self.rung is SandboxLevel.UID else [TMP, SHM]
         tmpfs = dict.fromkeys(private, f"mode=1777,size={PRIVATE_TMP_BYTES}")
-        if self.rung is Rung.UID:
+        if self.rung is SandboxLevel.UID:
             closed = [closed_ancestor(Path(path)) for path in (*readable, *writable)]
             tmpfs |= {str(path): "mode=0755,size=1m" for path in closed if path and not path.is_relative_to(SHM)}
 
@@ -239,7 +241,7 @@ class Sandbox:
     def _processes_max(self, launch: Launch) -> int:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;
         sharing the daemon's uid, what that has already comes on top."""
-        own_namespace = self.rung is Rung.BUBBLEWRAP or (self.own_mounts and os.getuid() != 0)
+        own_namespace = self.rung is SandboxLevel.BUBBLEWRAP or (self.own_mounts and os.getuid() != 0)
         if self.owner_of(launch.replica_id) is not None or own_namespace:
             return launch.limits.pids
         return launch.limits.pids + threads_of_user(os.getuid())
@@ -283,7 +285,7 @@ class Sandbox:
 
 def sandbox_without_rung(seed: str, interpreter: Interpreter, shim_python: str) -> Sandbox:
     """What `--unsandboxed` asks for: limits, a group of its own, and no protection."""
-    return Sandbox(Rung.NONE, seed, interpreter, shim_python)
+    return Sandbox(SandboxLevel.NONE, seed, interpreter, shim_python)
 
 
 def _confine(python: str, script: str, options: dict[str, Any]) -> list[str]:

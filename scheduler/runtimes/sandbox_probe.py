@@ -33,11 +33,11 @@ from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import Launch, ResourceLimits
-from scheduler.runtimes.sandbox import SHM, Interpreter, Rung, Sandbox, sandbox_without_rung
+from scheduler.runtimes.sandbox import SHM, Interpreter, Sandbox, SandboxLevel, sandbox_without_rung
 
 PROBE_S_MAX = 15.0
 
-LADDER = (Rung.BUBBLEWRAP, Rung.UID, Rung.LANDLOCK)
+LADDER = (SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK)
 
 NO_BUBBLEWRAP = "bubblewrap is not installed"
 NEEDS_ROOT = "running each app as its own user requires root"
@@ -85,17 +85,17 @@ for address in ("127.0.0.1", "::ffff:127.0.0.1") if closed else ():
 
 
 @dataclass(frozen=True, slots=True)
-class Probed:
+class SandboxProbeResult:
     """The result of probing the sandbox levels: the selected sandbox, if any, and why other levels failed."""
 
     sandbox: Sandbox | None  # None: this node takes no apps
-    reasons: tuple[tuple[Rung, str], ...]  # each rung that was tried and does not hold, and why
+    reasons: tuple[tuple[SandboxLevel, str], ...]  # each rung that was tried and does not hold, and why
     network_error: str = ""  # why the network filter failed, if the sandbox has an open network
 
     @property
     def rung(self) -> str:
         """For the node's record: "none" both for a node without protection and for one without apps."""
-        return self.sandbox.name if self.sandbox is not None else Rung.NONE.value
+        return self.sandbox.name if self.sandbox is not None else SandboxLevel.NONE.value
 
 
 async def probe_ladder(
@@ -103,9 +103,9 @@ async def probe_ladder(
     *,
     seed: str,
     groups: ControlGroups = NO_CONTROL_GROUPS,
-    only: Rung | None = None,
+    only: SandboxLevel | None = None,
     unsandboxed: bool = False,
-) -> Probed:
+) -> SandboxProbeResult:
     """Try the rungs from the best down.
 
     Args:
@@ -116,18 +116,20 @@ async def probe_ladder(
         unsandboxed: The owner accepts that nothing protects this machine from its apps; used only if no rung holds.
     """
     await trio.to_thread.run_sync(lambda: folder.mkdir(mode=0o700, parents=True, exist_ok=True))
-    reasons: list[tuple[Rung, str]] = []
-    for rung in LADDER if only is None else {only} - {Rung.NONE}:
+    reasons: list[tuple[SandboxLevel, str]] = []
+    for rung in LADDER if only is None else {only} - {SandboxLevel.NONE}:
         sandbox, why = await probe_rung(rung, folder, seed=seed, groups=groups)
         if sandbox is not None:
-            return Probed(sandbox, tuple(reasons), why)
+            return SandboxProbeResult(sandbox, tuple(reasons), why)
         reasons.append((rung, why))
     if not unsandboxed:
-        return Probed(None, tuple(reasons))
-    return Probed(sandbox_without_rung(seed, interpreters()[0], _shim_python()), tuple(reasons))
+        return SandboxProbeResult(None, tuple(reasons))
+    return SandboxProbeResult(sandbox_without_rung(seed, interpreters()[0], _shim_python()), tuple(reasons))
 
 
-async def probe_rung(rung: Rung, folder: Path, *, seed: str, groups: ControlGroups) -> tuple[Sandbox | None, str]:
+async def probe_rung(
+    rung: SandboxLevel, folder: Path, *, seed: str, groups: ControlGroups
+) -> tuple[Sandbox | None, str]:
     """The rung with the first interpreter that works on it, or None and what was wrong.
 
     A closed network is preferred. If only an open one works, the text is the error of the last attempt to close it.
@@ -137,7 +139,7 @@ async def probe_rung(rung: Rung, folder: Path, *, seed: str, groups: ControlGrou
         return None, missing
     why = "no Python interpreter for apps was found"
     scoped = confine.landlock_abi() >= confine.LANDLOCK_ABI_MIN
-    mounts = (True, False) if rung is not Rung.BUBBLEWRAP and await _can_mount() else (False,)
+    mounts = (True, False) if rung is not SandboxLevel.BUBBLEWRAP and await _can_mount() else (False,)
     network_error = ""
     users = await trio.to_thread.run_sync(_user_table, folder, seed)
     for network, own_mounts, interpreter in itertools.product(_networks(rung, scoped), mounts, interpreters()):
@@ -146,7 +148,7 @@ async def probe_rung(rung: Rung, folder: Path, *, seed: str, groups: ControlGrou
         sandbox = replace(
             sandbox, scoped=scoped, brokered=brokered, own_network=own, supervised=supervised, own_mounts=own_mounts
         )
-        closed = _open_the_way(folder) if rung is Rung.UID else []
+        closed = _open_the_way(folder) if rung is SandboxLevel.UID else []
         why_not = await _try(sandbox, folder, groups)
         if why_not is None:
             return sandbox, "" if brokered else network_error
@@ -168,9 +170,9 @@ async def _can_mount() -> bool:
     return False
 
 
-def _networks(rung: Rung, scoped: bool) -> list[tuple[bool, bool, bool]]:
+def _networks(rung: SandboxLevel, scoped: bool) -> list[tuple[bool, bool, bool]]:
     """How the network can be closed (`brokered`, `own_network`, `supervised`), best first, and last: not at all."""
-    ways = [(True, True, False)] if rung is Rung.BUBBLEWRAP else []
+    ways = [(True, True, False)] if rung is SandboxLevel.BUBBLEWRAP else []
     ways.append((True, False, False))
     if scoped:
         ways.append((True, False, True))
@@ -188,18 +190,18 @@ def interpreters() -> tuple[Interpreter, ...]:
     return tuple(found.values())
 
 
-def _missing(rung: Rung, groups: ControlGroups) -> str | None:
+def _missing(rung: SandboxLevel, groups: ControlGroups) -> str | None:
     """What can be seen to be lacking without running anything."""
-    if rung is Rung.BUBBLEWRAP and shutil.which("bwrap") is None:
+    if rung is SandboxLevel.BUBBLEWRAP and shutil.which("bwrap") is None:
         return NO_BUBBLEWRAP
     no_own_users = _why_no_own_users()
-    if rung is Rung.UID and no_own_users:
+    if rung is SandboxLevel.UID and no_own_users:
         return no_own_users
-    if rung is Rung.LANDLOCK and confine.landlock_abi() < confine.LANDLOCK_ABI_MIN:
+    if rung is SandboxLevel.LANDLOCK and confine.landlock_abi() < confine.LANDLOCK_ABI_MIN:
         return NEEDS_LANDLOCK
-    if (rung is Rung.LANDLOCK or no_own_users) and user_ids.is_host_root() and not groups.controls("pids"):
+    if (rung is SandboxLevel.LANDLOCK or no_own_users) and user_ids.is_host_root() and not groups.controls("pids"):
         return NEEDS_CGROUPS
-    if rung is Rung.LANDLOCK and os.uname().machine not in confine.MACHINES:
+    if rung is SandboxLevel.LANDLOCK and os.uname().machine not in confine.MACHINES:
         return f"seccomp filtering is not supported on {os.uname().machine}"
     return None
 
@@ -236,8 +238,8 @@ def _open_the_way(folder: Path) -> list[tuple[Path, int]]:
     return closed
 
 
-def _sandbox(rung: Rung, seed: str, interpreter: Interpreter, users: user_ids.UserTable | None) -> Sandbox:
-    bwrap = shutil.which("bwrap") or "" if rung is Rung.BUBBLEWRAP else ""
+def _sandbox(rung: SandboxLevel, seed: str, interpreter: Interpreter, users: user_ids.UserTable | None) -> Sandbox:
+    bwrap = shutil.which("bwrap") or "" if rung is SandboxLevel.BUBBLEWRAP else ""
     sandbox = Sandbox(rung, seed, interpreter, _shim_python(), bwrap=bwrap, sized_tmp=bool(bwrap) and _sizes_tmp(bwrap))
     return replace(sandbox, users=users, shared_user=os.getuid() == 0 and bool(_why_no_own_users()))
 
@@ -302,7 +304,7 @@ def _probe_folder(folder: Path, sandbox: Sandbox) -> Iterator[tuple[Path, Launch
 def _launch(place: Path, sandbox: Sandbox, port: int) -> Launch:
     closed = "closed" if sandbox.brokered else "open"
     # These processes hold the node's secrets in their environment. Under bubblewrap, apps have other process ids.
-    pids = () if sandbox.rung is Rung.BUBBLEWRAP else (str(os.getpid()), "1")
+    pids = () if sandbox.rung is SandboxLevel.BUBBLEWRAP else (str(os.getpid()), "1")
     arguments = (str(place / "private"), str(port), closed, *pids)
     return Launch(
         replica_id="probe-1",

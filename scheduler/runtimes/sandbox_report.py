@@ -14,7 +14,7 @@ from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes import confine
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.procfs import read_file
-from scheduler.runtimes.sandbox import Rung, closed_ancestor
+from scheduler.runtimes.sandbox import SandboxLevel, closed_ancestor
 from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
     NEEDS_CGROUPS,
@@ -23,7 +23,7 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_LANDLOCK,
     NEEDS_ROOT,
     NO_BUBBLEWRAP,
-    Probed,
+    SandboxProbeResult,
 )
 
 NETWORK = "network"
@@ -107,7 +107,11 @@ class SandboxReport:
 
 
 def explain(
-    probed: Probed, machine: Machine, *, only: Rung | None = None, groups: ControlGroups = NO_CONTROL_GROUPS
+    probed: SandboxProbeResult,
+    machine: Machine,
+    *,
+    only: SandboxLevel | None = None,
+    groups: ControlGroups = NO_CONTROL_GROUPS,
 ) -> SandboxReport:
     """Turn the result of a probe into reasons and cures.
 
@@ -115,11 +119,11 @@ def explain(
         only: The level that the `sandbox` setting names; None for `auto`.
     """
     sandbox = probed.sandbox
-    is_sandboxed = sandbox is not None and sandbox.rung is not Rung.NONE
-    explainers = {Rung.BUBBLEWRAP: _bubblewrap, Rung.UID: _uid, Rung.LANDLOCK: _landlock}
+    is_sandboxed = sandbox is not None and sandbox.rung is not SandboxLevel.NONE
+    explainers = {SandboxLevel.BUBBLEWRAP: _bubblewrap, SandboxLevel.UID: _uid, SandboxLevel.LANDLOCK: _landlock}
     # Running as root is not worth suggesting to someone who has a working sandbox.
     failed = [(rung, error) for rung, error in probed.reasons if error != NEEDS_ROOT or not is_sandboxed]
-    if machine.in_container and sandbox is not None and sandbox.rung is Rung.UID:
+    if machine.in_container and sandbox is not None and sandbox.rung is SandboxLevel.UID:
         failed = []  # the usual level in a container, and not worth giving up the container's isolation
     found = [(rung.value, *explainers[rung](error, machine)) for rung, error in failed]
     if only is not None and not is_sandboxed:

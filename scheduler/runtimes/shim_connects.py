@@ -40,7 +40,7 @@ PENDING_MAX = 256
 EAGAIN, EINVAL, EAFNOSUPPORT, ECONNREFUSED, EALREADY, EINPROGRESS = 11, 22, 97, 111, 114, 115
 
 
-class Connects:
+class ConnectBroker:
     """Checks the `connect()` calls that seccomp intercepts from an app, and performs the allowed ones.
 
     Args:

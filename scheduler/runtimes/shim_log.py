@@ -105,7 +105,7 @@ class RotatedLog:
         self._open()
 
 
-class Flow:
+class LogRateLimiter:
     """A token bucket that limits the rate of log output. An app that exceeds it blocks on its own pipe."""
 
     def __init__(self, bytes_per_s: int, burst_bytes: int, *, refill_bytes: int) -> None:

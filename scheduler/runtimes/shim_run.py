@@ -15,7 +15,7 @@ from scheduler.runtimes.procfs import boot_id, boottime, kill, kill_group, numbe
 from scheduler.runtimes.shim_control import Client, ControlSocket
 from scheduler.runtimes.shim_files import drain, give_streams, move_up, remove_folder
 from scheduler.runtimes.shim_limits import LimitWatch
-from scheduler.runtimes.shim_log import Flow, RotatedLog
+from scheduler.runtimes.shim_log import LogRateLimiter, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
 from scheduler.runtimes.shim_share import FairShare
 from scheduler.runtimes.shim_sockets import SocketBroker
@@ -57,7 +57,7 @@ class Shim:
             files=int(spec["log_files"]),
             line_bytes_max=int(spec["log_line_bytes_max"]),
         )
-        self.flow = Flow(int(spec["log_bytes_per_s"]), int(spec["log_burst_bytes"]), refill_bytes=READ_BYTES)
+        self.flow = LogRateLimiter(int(spec["log_bytes_per_s"]), int(spec["log_burst_bytes"]), refill_bytes=READ_BYTES)
         self.limits = LimitWatch(self.log, self.cgroups, pids=int(spec["pids"]), descriptors=int(spec["descriptors"]))
         self.poll = select.poll()
         self.handlers: dict[int, Callable[[], object]] = {}

@@ -24,7 +24,7 @@ import os
 import select
 from array import array
 
-from scheduler.runtimes.shim_log import Flow
+from scheduler.runtimes.shim_log import LogRateLimiter
 from scheduler.runtimes.socket_rules import (
     AF_INET,
     AF_INET6,
@@ -44,7 +44,7 @@ TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from scheduler.runtimes.shim_connects import Connects
+    from scheduler.runtimes.shim_connects import ConnectBroker
 
 RECEIVE, SEND, ADD_FD = 0xC0502100, 0xC0182101, 0x40182103
 GO_ON, AND_ANSWER = 1, 2
@@ -104,15 +104,15 @@ class SocketBroker:
         self._unwatch = unwatch
         self._listener = -1
         self._paused = False
-        self._flow = Flow(REQUESTS_PER_S, REQUESTS_BURST, refill_bytes=REQUESTS_PER_S // 20)
+        self._flow = LogRateLimiter(REQUESTS_PER_S, REQUESTS_BURST, refill_bytes=REQUESTS_PER_S // 20)
         self._answers_at_once = True  # whether ADD_FD can answer in the same step: Linux 5.14
         # Kept for ever: a socket option names them by their place in memory.
         self._filters = {kind: array("B", packet_filter(kind, port, 0, self._local_ports)) for kind in (1, 2)}
-        self._connects: Connects | None = None
+        self._connects: ConnectBroker | None = None
         if supervised:
-            from scheduler.runtimes.shim_connects import Connects  # `ctypes` weighs a megabyte
+            from scheduler.runtimes.shim_connects import ConnectBroker  # `ctypes` weighs a megabyte
 
-            self._connects = Connects(
+            self._connects = ConnectBroker(
                 port,
                 self._local_ports,
                 answer=self._answer_connect,

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     import zstandard
 
 
-class ChunkRoom(threading.local):
+class ChunkBuffer(threading.local):
     """A thread-local scratch buffer that grows to the size of the thread's largest chunk."""
 
     def __init__(self) -> None:

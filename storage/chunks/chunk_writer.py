@@ -10,20 +10,20 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import DiskError, FreecloudError, UnavailableError
-from mesh.loop.future import Waiting
-from mesh.loop.own_thread import OwnThread
+from mesh.loop.dedicated_thread import DedicatedThread
+from mesh.loop.future import OneShotFuture
 from storage.chunks.chunk_store import PACKED_BYTES_MAX
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 
 TOGETHER = 64
 """Chunks at most, 8 MiB: nobody waits longer for those of others than for a few of his own."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Coming:
+class _PendingWrite:
     name: bytes
     sealed: bytes
-    outcome: Waiting[FreecloudError | None] = field(default_factory=Waiting)
+    outcome: OneShotFuture[FreecloudError | None] = field(default_factory=OneShotFuture)
 
 
 class ChunkWriter:
@@ -32,12 +32,12 @@ class ChunkWriter:
     The queue needs no limit of its own, because each waiting caller already holds its chunk in memory.
     """
 
-    def __init__(self, store: Shelf) -> None:
+    def __init__(self, store: LazyChunkStore) -> None:
         self._store = store
-        self._coming: deque[_Coming] = deque()
-        self._batch: list[_Coming] = []  # under way
+        self._coming: deque[_PendingWrite] = deque()
+        self._batch: list[_PendingWrite] = []  # under way
         self._wanted = trio.Event()
-        self._thread = OwnThread("chunks")
+        self._thread = DedicatedThread("chunks")
         self._is_idle = False  # the task waits, and nothing is under way
         self._has_ended = False
 
@@ -47,10 +47,10 @@ class ChunkWriter:
         return len(sealed) <= PACKED_BYTES_MAX
 
     async def put(self, name: bytes, sealed: bytes) -> None:
-        """Keep a chunk durably. Raises as `Shelf.put`, and UnavailableError when the node ends."""
+        """Keep a chunk durably. Raises as `LazyChunkStore.put`, and UnavailableError when the node ends."""
         if self._has_ended:
             raise _ending()
-        coming = _Coming(name, sealed)
+        coming = _PendingWrite(name, sealed)
         self._coming.append(coming)
         if self._is_idle:
             self._begin()
@@ -91,7 +91,7 @@ class ChunkWriter:
         self._batch = [self._coming.popleft() for _ in range(min(TOGETHER, len(self._coming)))]
         self._thread.start(partial(self._put, self._batch))
 
-    def _put(self, batch: list[_Coming]) -> list[FreecloudError | None]:
+    def _put(self, batch: list[_PendingWrite]) -> list[FreecloudError | None]:
         """In the thread."""
         if len(batch) > 1:
             return self._store.put_many([(coming.name, coming.sealed) for coming in batch])

@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.loop.allocator import unfilled
-from storage.chunks.buffers import ChunkRoom, SmallCompressor
+from storage.chunks.buffers import ChunkBuffer, SmallCompressor
 
 CHUNK_BYTES = 1024 * 1024
 """Of plaintext. Garage and Ceph's gateway cut at 1 and 4 MiB; a larger one would make a range of a file dear."""
@@ -44,7 +44,7 @@ OVERHEAD_BYTES = _NONCE_BYTES + _HEADER.size + _GCM_TAG_BYTES
 SEALED_BYTES_MAX = CHUNK_BYTES + OVERHEAD_BYTES
 """No ciphertext is longer; it fits a bulk message between members."""
 
-_packing_room, _sealing_room = ChunkRoom(), ChunkRoom()
+_packing_room, _sealing_room = ChunkBuffer(), ChunkBuffer()
 _small = SmallCompressor()
 
 _LEVEL = 1
@@ -77,7 +77,7 @@ class ChunkRef:
 
 
 @dataclass(frozen=True, slots=True)
-class SealedChunk:
+class EncryptedChunk:
     ref: ChunkRef
     ciphertext: bytes
 
@@ -104,7 +104,7 @@ class ChunkCipher:
         """By which the bucket knows whether it has this content already, before anything is sealed."""
         return blake3(plaintext, key=self._tag_key).digest()
 
-    def seal(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> SealedChunk:
+    def seal(self, plaintext: bytes, *, block_bytes: int = BLOCK_BYTES) -> EncryptedChunk:
         """The chunk as it is stored.
 
         Args:
@@ -131,7 +131,7 @@ class ChunkCipher:
         sealed[:_NONCE_BYTES] = nonce
         self._cipher(tag).encrypt_into(nonce, packed, None, sealed[_NONCE_BYTES:])
         ciphertext = bytes(sealed)
-        return SealedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
+        return EncryptedChunk(ChunkRef(name_of(ciphertext), tag, len(plaintext), stored_bytes), ciphertext)
 
     def open(self, ref: ChunkRef, ciphertext: bytes | bytearray) -> Plain:
         """The plaintext that `ref` stands for, and never another one.

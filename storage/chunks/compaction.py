@@ -9,7 +9,7 @@ import trio
 
 from consensus.log.disk import NoSpace
 from mesh.job import Jobs
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 
 LOOK_EVERY_S = 3600.0
 REST = 4
@@ -24,7 +24,7 @@ class Compaction:
         jobs: Records the progress of rounds that have work to do.
     """
 
-    def __init__(self, store: Shelf, jobs: Jobs) -> None:
+    def __init__(self, store: LazyChunkStore, jobs: Jobs) -> None:
         self._store = store
         self._jobs = jobs
         self._compacting = trio.Lock()

@@ -16,7 +16,7 @@ from functools import partial
 
 import trio
 
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 
 UNSYNCED_S = 30.0
 """At least, and less than twice that. Linux begins to write what is so old; to sync it costs little then."""
@@ -30,13 +30,13 @@ class LastCopies:
         on_disk: Runs a blocking call in a thread.
     """
 
-    def __init__(self, store: Shelf, on_disk: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
+    def __init__(self, store: LazyChunkStore, on_disk: Callable[[Callable[[], None]], Awaitable[None]]) -> None:
         self._store = store
         self._on_disk = on_disk
         self._came = trio.Event()
 
     async def put(self, name: bytes, sealed: bytes) -> None:
-        """Raises as `Shelf.put`."""
+        """Raises as `LazyChunkStore.put`."""
         await self._on_disk(lambda: self._store.put(name, sealed, is_compared=True, may_wait=True))
         self._came.set()
 

@@ -16,7 +16,7 @@ RESERVE_BYTES = 256 * 1024 * 1024
 """Of the disk, which no chunk takes: the node's own log and state come first."""
 
 
-class Shelf:
+class LazyChunkStore:
     """A thread-safe wrapper that opens the `ChunkStore` on first use and forwards calls to it."""
 
     def __init__(self, folder: Path) -> None:

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterator, Sequence
 
 from mesh.errors import DamagedError
-from storage.chunks.chunks import CHUNK_BYTES, ChunkRef, SealedChunk
+from storage.chunks.chunks import CHUNK_BYTES, ChunkRef, EncryptedChunk
 
 _REF = struct.Struct(">32s32sII")
 
@@ -46,17 +46,17 @@ def unpack_refs(packed: bytes) -> tuple[ChunkRef, ...]:
     return tuple([ChunkRef(*fields) for fields in _REF.iter_unpack(packed)])
 
 
-def pack_chunk(sealed: SealedChunk) -> bytes:
+def pack_chunk(sealed: EncryptedChunk) -> bytes:
     """A chunk and what opens it, for a record that holds both."""
     return pack_refs([sealed.ref]) + sealed.ciphertext
 
 
-def unpack_chunk(packed: bytes) -> SealedChunk:
+def unpack_chunk(packed: bytes) -> EncryptedChunk:
     """What `pack_chunk` wrote. Raises DamagedError if it is cut short."""
     if len(packed) <= _REF.size:
         raise DamagedError("an inline object is truncated")
     (ref,) = unpack_refs(packed[: _REF.size])
-    return SealedChunk(ref, packed[_REF.size :])
+    return EncryptedChunk(ref, packed[_REF.size :])
 
 
 def reach_bytes(depth: int) -> int:

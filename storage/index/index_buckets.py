@@ -11,7 +11,7 @@ from consensus.ledger.ledger_facts import Context
 from mesh.dataclass import dataclass
 from storage.index.index_entries import INDEX, BucketRecord, BucketSettings, Content, Past, opened
 from storage.index.index_rules import SIZE_MAX, size_of, weight_of
-from storage.index.seal_counts import SealCounts, added, counted, pack_counts, unpack_counts
+from storage.index.key_usage import SealCounts, added, counted, pack_counts, unpack_counts
 
 CREATE_BUCKETS = (
     """CREATE TABLE buckets (

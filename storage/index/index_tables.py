@@ -100,7 +100,9 @@ def _open_state(folder: Path, key: bytes) -> SqliteState:
 
 
 class _IndexPart(SqlitePart["IndexTables"]):
-    """The index's sub-state-machine, which can also import an index from an old ledger snapshot (see `MovedPart`)."""
+    """The index's sub-state-machine, which can also import an index from an old ledger snapshot (see
+    `MigratedPart`).
+    """
 
     def check(self, payload: bytes) -> None:
         if payload.startswith(WHOLE_INDEX):

@@ -18,8 +18,8 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups.directory import GROUPS_LEVEL, SLOTS
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.placement import ARC
+from consensus.groups.reconciler import seals_of
 from consensus.groups.service import Groups
-from consensus.groups.steward import seals_of
 from consensus.layout.table import partition_of
 from consensus.ledger.apply_credentials import OLD_SEAL
 from consensus.ledger.ledger import Ledger

@@ -29,7 +29,7 @@ from storage.index.index_entries import (
     StoredObject,
 )
 from storage.index.index_rules import weight_of
-from storage.index.seal_counts import pack_counts
+from storage.index.key_usage import pack_counts
 
 FIRST = Codec(INDEX.limits)
 

@@ -29,10 +29,10 @@ from storage.index.index_entries import WITHIN, StoredObject, Version
 from storage.objects.bloom import PART, pages_of
 from storage.objects.service import Files
 from storage.replication.chunk_calls import VOUCH, FetchChunk
-from storage.replication.guest_calls import GUEST_ASK, Named
 from storage.replication.hedged_fetch import first_given
-from storage.replication.placement import ENOUGH, Places
-from storage.replication.replicator import Copies
+from storage.replication.placement import ENOUGH, ChunkPlacement
+from storage.replication.replicator import ChunkReplicator
+from storage.replication.untrusted_calls import GUEST_ASK, Named
 
 EVERY_S = 6 * 3600.0
 AGAIN_S = 600.0
@@ -83,7 +83,7 @@ class Count:
 
 
 @dataclass(slots=True)
-class Spared:
+class RemovalCheck:
     """The result of checking whether a member can be removed without losing chunks."""
 
     left: int = 0  # chunks that too few others have still; an object whose chunks are not known counts as one
@@ -100,7 +100,7 @@ def _readers_for(member: NodeId, having: set[NodeId], answering: set[NodeId]) ->
     return having - {member} if may_have else set()
 
 
-class Census:
+class ReplicaAudit:
     """Audits the number of copies of all chunks, periodically and on request.
 
     Args:
@@ -117,10 +117,10 @@ class Census:
     def __init__(
         self,
         files: Files,
-        copies: Copies,
+        copies: ChunkReplicator,
         peers: Peers,
         *,
-        places: Callable[[], Places],
+        places: Callable[[], ChunkPlacement],
         members: Callable[[], Mapping[NodeId, object]],
         here: Callable[[], Collection[NodeId]],
         guests: Callable[[], Collection[NodeId]],
@@ -131,7 +131,7 @@ class Census:
         self._places, self._members, self._here, self._guests = places, members, here, guests
         self._jobs, self._note = jobs, note
         self._sparing = trio.Lock()
-        self._spared: dict[NodeId, tuple[Spared, float]] = {}  # and until when that holds
+        self._spared: dict[NodeId, tuple[RemovalCheck, float]] = {}  # and until when that holds
         self._spared_among: object = None
         self.lost = 0
         """As in `Count`, at the last one here."""
@@ -181,7 +181,7 @@ class Census:
         self.lost = count.lost
         return count
 
-    async def spare(self, member: NodeId) -> Spared:
+    async def spare(self, member: NodeId) -> RemovalCheck:
         """Give others what too few have beside this member. If it is silent, all that nobody has may be with it.
 
         Raises:
@@ -193,7 +193,7 @@ class Census:
                 self._spared, self._spared_among = {}, among
             if member in self._spared and trio.current_time() < self._spared[member][1]:
                 return self._spared[member][0]
-            spared = Spared(relies_on=set(self._members()) - {member})
+            spared = RemovalCheck(relies_on=set(self._members()) - {member})
             count = await self.take(partial(self._hand_over, member, spared), partial(_readers_for, member))
             if count.stale and member in count.answering:
                 raise UnavailableError("cannot list all files", why=f"index group {count.stale[0]} has no quorum")
@@ -202,7 +202,9 @@ class Census:
                 self._spared[member] = spared, trio.current_time() + SPARED_S
             return spared
 
-    async def _hand_over(self, member: NodeId, spared: Spared, count: Count, held: Mapping[bytes, set[NodeId]]) -> None:
+    async def _hand_over(
+        self, member: NodeId, spared: RemovalCheck, count: Count, held: Mapping[bytes, set[NodeId]]
+    ) -> None:
         others = set(self._here()) - {member}
         staying = others.intersection(each.node_id for each in self._places().others) or others
         for name, having in held.items():

@@ -10,15 +10,15 @@ from mesh.errors import FreecloudError, OutcomeUnknown, UnavailableError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, RpcServer
-from storage.maintenance.rebalance import Moves
-from storage.maintenance.repair import Upkeep
+from storage.maintenance.rebalance import PartitionMover
+from storage.maintenance.repair import RepairWorker
 from storage.replication.chunk_calls import DEBTS, AskDebts, Debt, NodeDebts
 
 ASK_S = 2.0
 """Somebody waits at a terminal."""
 
 
-class Debts:
+class RepairBacklog:
     """Serves this node's repair backlog, and collects the backlogs of other nodes.
 
     Args:
@@ -28,7 +28,7 @@ class Debts:
         moves: The rebalancer, which fetches the partitions assigned to this node.
     """
 
-    def __init__(self, peers: Peers, server: RpcServer, upkeep: Upkeep, moves: Moves) -> None:
+    def __init__(self, peers: Peers, server: RpcServer, upkeep: RepairWorker, moves: PartitionMover) -> None:
         self._peers = peers
         self._upkeep = upkeep
         self._moves = moves

@@ -20,9 +20,9 @@ from consensus.ledger.ledger import Ledger
 from mesh.errors import DiskError, FreecloudError
 from mesh.job import Job, Jobs
 from mesh.names import NodeId
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.placement import partition_of_chunk
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 TOGETHER = 32
@@ -43,7 +43,7 @@ FETCH_S = 60.0
 PROPOSE_S = 10.0
 
 
-class Moves:
+class PartitionMover:
     """The background task that fetches the partitions that the layout moves to this node.
 
     Args:
@@ -61,8 +61,8 @@ class Moves:
     def __init__(
         self,
         me: NodeId,
-        store: Shelf,
-        copies: Copies,
+        store: LazyChunkStore,
+        copies: ChunkReplicator,
         ledger: Ledger,
         *,
         is_here: Callable[[NodeId], bool],

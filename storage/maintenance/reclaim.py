@@ -17,8 +17,8 @@ from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
 from mesh.loop.sleep import beat
 from storage.chunks.compaction import Compaction
-from storage.chunks.lazy_store import Shelf
-from storage.maintenance.repair import BATCH, Upkeep
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.repair import BATCH, RepairWorker
 from storage.objects.service import Files
 
 SHORT_BYTES = 128 * 1024 * 1024
@@ -43,7 +43,12 @@ class Reclaim:
     """
 
     def __init__(
-        self, store: Shelf, files: Files, upkeep: Upkeep, compaction: Compaction, room_bytes: Callable[[], int]
+        self,
+        store: LazyChunkStore,
+        files: Files,
+        upkeep: RepairWorker,
+        compaction: Compaction,
+        room_bytes: Callable[[], int],
     ) -> None:
         self._store = store
         self._files = files

@@ -43,7 +43,7 @@ FAILURES_MAX = 10
 """In a row: then it is no single object that cannot be read."""
 
 
-class KeptNames(Protocol):
+class PersistentNames(Protocol):
     """A short list of names that persists across daemon restarts."""
 
     def read(self) -> Sequence[str]: ...
@@ -71,7 +71,7 @@ class Rekey:
         keys: BucketKeys,
         jobs: Jobs,
         note: Callable[[str, str], None],
-        kept: KeptNames,
+        kept: PersistentNames,
     ) -> None:
         self._files = files
         self._ledger = ledger

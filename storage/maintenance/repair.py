@@ -23,13 +23,13 @@ from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage.chunks.lazy_store import Shelf
-from storage.objects.bloom import NeededNames
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.objects.bloom import ReferencedChunks
 from storage.objects.service import Files
 from storage.objects.uploads import Uploads
 from storage.replication.chunk_calls import OUTDATED
-from storage.replication.placement import Places
-from storage.replication.replicator import Copies
+from storage.replication.placement import ChunkPlacement
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 LOOK_EVERY_S = 600.0
@@ -63,7 +63,7 @@ ASK_S = 10.0
 GIVE_S = 60.0
 
 
-class Upkeep:
+class RepairWorker:
     """The background task that repairs missing copies and deletes unreferenced chunks.
 
     Args:
@@ -84,13 +84,13 @@ class Upkeep:
     def __init__(
         self,
         me: NodeId,
-        store: Shelf,
-        copies: Copies,
+        store: LazyChunkStore,
+        copies: ChunkReplicator,
         files: Files,
         uploads: Uploads,
         ledger: Ledger,
         *,
-        places: Callable[[], Places],
+        places: Callable[[], ChunkPlacement],
         wait: Callable[[float], Awaitable[None]],
         throttle: Throttle,
         jobs: Jobs,
@@ -278,7 +278,7 @@ class Upkeep:
 
     # --- garbage ----------------------------------------------------------------------------------------------
 
-    async def needed(self) -> NeededNames:
+    async def needed(self) -> ReferencedChunks:
         """The names of all chunks that an object refers to now.
 
         Raises:

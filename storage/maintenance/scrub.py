@@ -14,8 +14,8 @@ import trio
 from consensus.log.disk import NoSpace
 from mesh.errors import DamagedError, MissingError, UnavailableError
 from mesh.job import Jobs
-from storage.chunks.lazy_store import Shelf
-from storage.replication.replicator import Copies
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.replication.replicator import ChunkReplicator
 
 EVERY_S = 14 * 24 * 3600
 """As long as Ceph and ZFS leave between two of theirs, as a rule."""
@@ -38,7 +38,9 @@ class Scrub:
         note: Records an event, as (kind, text).
     """
 
-    def __init__(self, store: Shelf, copies: Copies, jobs: Jobs, note: Callable[[str, str], None]) -> None:
+    def __init__(
+        self, store: LazyChunkStore, copies: ChunkReplicator, jobs: Jobs, note: Callable[[str, str], None]
+    ) -> None:
         self._store = store
         self._copies = copies
         self._jobs = jobs

@@ -38,7 +38,7 @@ _BITS_EACH = 16
 _BITS_LOG2_MIN, _BITS_LOG2_MAX = 16, 32
 
 
-class NeededNames:
+class ReferencedChunks:
     """A Bloom filter of the chunks that objects reference. Add all names before testing any.
 
     Args:
@@ -71,7 +71,7 @@ async def needed_by(
     buckets: Sequence[BucketFacts],
     indexes: Iterable[Opened],
     listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]],
-) -> NeededNames:
+) -> ReferencedChunks:
     """The names of all chunks that any version of an object, or any part, needs; raises what `listed` raises.
 
     Args:
@@ -80,7 +80,7 @@ async def needed_by(
         listed: The names of the chunks of an object that has too many to name them in the index.
     """
     about = sum(each.objects + each.old_versions + each.size_bytes // CHUNK_BYTES for each in buckets)
-    needed = NeededNames(about, random.Random())
+    needed = ReferencedChunks(about, random.Random())
     for opened in indexes:
         await _add_all(needed, opened, listed)
     return needed
@@ -125,7 +125,7 @@ async def pages_of(opened: Opened) -> AsyncIterator[list[tuple[BucketFacts, Vers
 
 
 async def _add_all(
-    needed: NeededNames, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
+    needed: ReferencedChunks, opened: Opened, listed: Callable[[BucketFacts, Content], AsyncIterator[bytes]]
 ) -> None:
     async for versions in pages_of(opened):
         for bucket, version in versions:

@@ -27,7 +27,7 @@ KEPT_S = 10.0
 """After the last of them was read."""
 
 
-class OpenChunk:
+class DecryptedChunk:
     """A decrypted chunk, or one that is being decrypted. It is freed with its last reference."""
 
     __slots__ = ("__weakref__", "is_done", "is_kept", "plain")
@@ -38,7 +38,7 @@ class OpenChunk:
         self.is_kept = False
 
 
-class OpenChunks:
+class ChunkCache:
     """A cache of decrypted chunks, by name.
 
     Args:
@@ -47,27 +47,27 @@ class OpenChunks:
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self._open: WeakValueDictionary[bytes, OpenChunk] = WeakValueDictionary()
-        self._kept: list[OpenChunk] = []
+        self._open: WeakValueDictionary[bytes, DecryptedChunk] = WeakValueDictionary()
+        self._kept: list[DecryptedChunk] = []
         self._read_at = -inf
         self._has_some = trio.Event()
         self._readers: Counter[bytes] = Counter()  # of each large file
-        self._trail: dict[OpenChunk, bytes] = {}  # the oldest first, each with its file
+        self._trail: dict[DecryptedChunk, bytes] = {}  # the oldest first, each with its file
 
-    def get(self, name: bytes) -> OpenChunk | None:
+    def get(self, name: bytes) -> DecryptedChunk | None:
         """One that somebody reads, or is about to open."""
         return self._open.get(name)
 
-    def begin(self, name: bytes) -> OpenChunk:
+    def begin(self, name: bytes) -> DecryptedChunk:
         """Whoever asks for it opens it, and says when that `is_done`."""
-        self._open[name] = chunk = OpenChunk()
+        self._open[name] = chunk = DecryptedChunk()
         return chunk
 
     def forget(self, name: bytes) -> None:
         """It could not be opened."""
         del self._open[name]
 
-    def keep(self, chunk: OpenChunk) -> None:
+    def keep(self, chunk: DecryptedChunk) -> None:
         """Somebody reads this one, and others may soon."""
         self._read_at = trio.current_time()
         if chunk.is_kept:
@@ -82,14 +82,14 @@ class OpenChunks:
         self._kept[place] = chunk
 
     @contextmanager
-    def reading(self, file: bytes) -> Iterator[Callable[[OpenChunk], None]]:
+    def reading(self, file: bytes) -> Iterator[Callable[[DecryptedChunk], None]]:
         """One more reader of a large file; he tells what he gets of each chunk that he comes to.
 
         Args:
             file: Anything that is the same for all its readers.
         """
 
-        def come_to(chunk: OpenChunk) -> None:
+        def come_to(chunk: DecryptedChunk) -> None:
             if self._readers[file] > 1:
                 self._trail[chunk] = file
                 if len(self._trail) > TRAIL_MAX:

@@ -17,7 +17,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.rpc.failures import sole_error
 from storage.chunks.chunk_work import ChunkWork
-from storage.chunks.chunks import ChunkCipher, ChunkCutter, ChunkRef, Plain, SealedChunk
+from storage.chunks.chunks import ChunkCipher, ChunkCutter, ChunkRef, EncryptedChunk, Plain
 from storage.index.content import (
     INLINE_REFS_MAX,
     LIST_REFS,
@@ -29,9 +29,9 @@ from storage.index.content import (
     within,
 )
 from storage.index.index_entries import WITHIN, Content
-from storage.objects.cache import OpenChunk
-from storage.objects.reader import CHUNK_S, Opener
-from storage.replication.replicator import Copies
+from storage.objects.cache import DecryptedChunk
+from storage.objects.reader import CHUNK_S, ChunkReader
+from storage.replication.replicator import ChunkReplicator
 
 AHEAD = 8
 """Chunks of one object on their way at once."""
@@ -62,28 +62,28 @@ class Written:
 
 
 @dataclass(slots=True)
-class _Coming:
+class _PendingRead:
     """A pending chunk read, with the byte range that the reader needs."""
 
     ref: ChunkRef
     first: int
     end: int
     is_there: trio.Event = field(default_factory=trio.Event)
-    opened: OpenChunk | None = None
+    opened: DecryptedChunk | None = None
 
-    def give(self, opened: OpenChunk) -> None:
+    def give(self, opened: DecryptedChunk) -> None:
         self.opened = opened
         self.is_there.set()
 
 
 class Objects:
-    """Writes and reads the contents of objects as encrypted chunks, which `Copies` replicates."""
+    """Writes and reads the contents of objects as encrypted chunks, which `ChunkReplicator` replicates."""
 
-    def __init__(self, copies: Copies) -> None:
+    def __init__(self, copies: ChunkReplicator) -> None:
         self._copies = copies
         self._work = ChunkWork()
         self._transfers = 0
-        self._opener = Opener(copies, self._work)
+        self._opener = ChunkReader(copies, self._work)
 
     async def run(self) -> None:
         """Let go of what was read lately, until cancelled."""
@@ -112,7 +112,7 @@ class Objects:
         if not chunk:
             return Written(Content(0, 0, b""), digest.hexdigest())
 
-        def sum_up_and_seal() -> SealedChunk:
+        def sum_up_and_seal() -> EncryptedChunk:
             digest.update(chunk)
             return cipher.seal(chunk)
 
@@ -272,7 +272,7 @@ class Objects:
             raise sole_error(error) from error
         return [ref for ref in refs if ref is not None]
 
-    async def _keep(self, sealed: SealedChunk) -> None:
+    async def _keep(self, sealed: EncryptedChunk) -> None:
         await self._copies.keep(sealed.ref.name, sealed.ciphertext, deadline=trio.current_time() + CHUNK_S)
 
     async def read(
@@ -306,12 +306,12 @@ class Objects:
             return
         ahead = self._ahead(READ_AHEAD)
         length = max(1, min(RUN, ahead // 2))  # one run is opened while the one before it is sent
-        send, receive = trio.open_memory_channel[list[_Coming]](ahead // length - 1)
+        send, receive = trio.open_memory_channel[list[_PendingRead]](ahead // length - 1)
 
-        async def fetch(coming: _Coming) -> None:
+        async def fetch(coming: _PendingRead) -> None:
             coming.give(await self._opener.open_elsewhere(coming.ref, cipher))
 
-        async def open_run(run: list[_Coming]) -> None:
+        async def open_run(run: list[_PendingRead]) -> None:
             here = await self._opener.open_here([coming.ref for coming in run], cipher)
             for coming in run:
                 if coming.ref.name in here:
@@ -377,7 +377,7 @@ def written_within(plaintext: bytes, cipher: ChunkCipher) -> Written:
     return Written(Content(len(plaintext), WITHIN, pack_chunk(sealed)), etag)
 
 
-def _plain(opened: OpenChunk | None) -> Plain:
+def _plain(opened: DecryptedChunk | None) -> Plain:
     assert opened is not None and opened.plain is not None, "it is there"
     return opened.plain
 
@@ -410,12 +410,14 @@ async def _cut(pieces: AsyncIterable[bytes]) -> AsyncGenerator[bytes, None]:
         yield rest
 
 
-async def _runs(leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int) -> AsyncGenerator[list[_Coming], None]:
+async def _runs(
+    leaves: AsyncIterator[tuple[ChunkRef, int, int]], length: int
+) -> AsyncGenerator[list[_PendingRead], None]:
     """So many chunks at a time; the first one alone, for somebody waits for it."""
-    run: list[_Coming] = []
+    run: list[_PendingRead] = []
     wanted = 1
     async for leaf in leaves:
-        run.append(_Coming(*leaf))
+        run.append(_PendingRead(*leaf))
         if len(run) == wanted:
             yield run
             run, wanted = [], length

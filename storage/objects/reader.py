@@ -16,37 +16,37 @@ from mesh.link.bulk_work import bulk_turn
 from storage.chunks.chunk_store import PACKED_BYTES_MAX
 from storage.chunks.chunk_work import ChunkWork
 from storage.chunks.chunks import ChunkCipher, ChunkRef, Plain
-from storage.objects.cache import OpenChunk, OpenChunks
-from storage.replication.replicator import Copies
+from storage.objects.cache import ChunkCache, DecryptedChunk
+from storage.replication.replicator import ChunkReplicator
 
 CHUNK_S = 30.0
 """For one chunk to be kept or to come: at 50 KiB/s, with two nodes in vain before."""
 
 
-class Opener:
+class ChunkReader:
     """Fetches and decrypts chunks.
 
     Methods raise UnavailableError if no node returns a chunk in time, and DamagedError if it is corrupt.
     """
 
-    def __init__(self, copies: Copies, work: ChunkWork) -> None:
+    def __init__(self, copies: ChunkReplicator, work: ChunkWork) -> None:
         self._copies = copies
         self._work = work
-        self._open_chunks = OpenChunks(random.Random())
+        self._open_chunks = ChunkCache(random.Random())
 
     async def run(self) -> None:
         """Let go of what was read lately, until cancelled."""
         await self._open_chunks.run()
 
-    def reading(self, refs: bytes) -> AbstractContextManager[Callable[[OpenChunk], None]]:
-        """For as long as somebody reads the object of these chunks; see `OpenChunks.reading`."""
+    def reading(self, refs: bytes) -> AbstractContextManager[Callable[[DecryptedChunk], None]]:
+        """For as long as somebody reads the object of these chunks; see `ChunkCache.reading`."""
         return self._open_chunks.reading(refs)
 
-    async def open(self, ref: ChunkRef, cipher: ChunkCipher) -> OpenChunk:
+    async def open(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
         """One chunk, wherever it is."""
         return await self._open(ref, cipher, by_loop=False)
 
-    async def open_whole(self, ref: ChunkRef, cipher: ChunkCipher) -> OpenChunk:
+    async def open_whole(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
         """The only chunk of an object, which stays open for a moment.
 
         The loop does it if that takes no more than half a millisecond. In a thread, which wants Python's lock back
@@ -57,7 +57,7 @@ class Opener:
         self._open_chunks.keep(opened)
         return opened
 
-    async def open_here(self, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> dict[bytes, OpenChunk]:
+    async def open_here(self, refs: Sequence[ChunkRef], cipher: ChunkCipher) -> dict[bytes, DecryptedChunk]:
         """By their names, those of these that are open already, or lie on this node and nobody else has begun with.
 
         They share one way to a thread and back, which costs about as much as to open a MiB.
@@ -70,11 +70,13 @@ class Opener:
             found |= begun
         return {name: opened for name, opened in found.items() if opened.plain is not None}
 
-    async def open_elsewhere(self, ref: ChunkRef, cipher: ChunkCipher) -> OpenChunk:
+    async def open_elsewhere(self, ref: ChunkRef, cipher: ChunkCipher) -> DecryptedChunk:
         """One that `open_here` has left out."""
         return await self._open(ref, cipher, by_loop=False, may_be_here=False)
 
-    async def _open(self, ref: ChunkRef, cipher: ChunkCipher, *, by_loop: bool, may_be_here: bool = True) -> OpenChunk:
+    async def _open(
+        self, ref: ChunkRef, cipher: ChunkCipher, *, by_loop: bool, may_be_here: bool = True
+    ) -> DecryptedChunk:
         while (opened := self._open_chunks.get(ref.name)) is not None:
             await opened.is_done.wait()
             if opened.plain is not None:
@@ -99,7 +101,7 @@ class Opener:
         return (await self._copies.opened_here({ref.name: unseal})).get(ref.name)
 
     @contextmanager
-    def _opening(self, names: Sequence[bytes]) -> Iterator[dict[bytes, OpenChunk]]:
+    def _opening(self, names: Sequence[bytes]) -> Iterator[dict[bytes, DecryptedChunk]]:
         """Others who want one of these wait for the end of this."""
         begun = {name: self._open_chunks.begin(name) for name in names}
         try:

@@ -55,7 +55,7 @@ from storage.index.index_rules import (
 )
 from storage.index.index_tables import KEYS_MAX, IndexTables
 from storage.index.indexes import FRESH_S, Indexes
-from storage.objects.bloom import NeededNames, needed_by
+from storage.objects.bloom import ReferencedChunks, needed_by
 from storage.objects.bucket_keys import BucketKey, BucketKeys, Keyring
 from storage.objects.incoming import Upload, beginning, streamed, within_quota
 from storage.objects.objects import Emit, Objects, Written, written_within
@@ -509,7 +509,7 @@ class Files:
         with self.index(bucket_name) as index:
             return index.list_page(bucket, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
 
-    async def needed_chunks(self, *, is_fresh: bool = True) -> NeededNames:
+    async def needed_chunks(self, *, is_fresh: bool = True) -> ReferencedChunks:
         """The names of all chunks that any version of an object, or any part, needs; behind a barrier of the ledger.
 
         Args:

@@ -16,7 +16,7 @@ from consensus.log.disk import NoSpace
 from mesh.errors import FreecloudError
 from mesh.loop.sleep import next_beat
 from mesh.names import NodeId
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 
 MIB = 1 << 20
 
@@ -31,7 +31,7 @@ AGAIN_S = 5.0
 PROPOSE_S = 10.0
 
 
-class Offering:
+class CapacityReporter:
     """The background task that keeps this node's advertised storage capacity up to date.
 
     Args:
@@ -46,7 +46,7 @@ class Offering:
         self,
         me: NodeId,
         ledger: Ledger,
-        store: Shelf,
+        store: LazyChunkStore,
         *,
         free_bytes: Callable[[], int],
         wait: Callable[[float], Awaitable[None]],

@@ -14,7 +14,7 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from storage.chunks.chunks import name_of
 from storage.replication.chunk_calls import FETCH, FetchChunk
-from storage.replication.guest_calls import GUEST_FETCH
+from storage.replication.untrusted_calls import GUEST_FETCH
 
 HEDGE_S = 1.0
 """For one node to give a chunk before the next one is asked as well."""

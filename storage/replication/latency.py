@@ -20,7 +20,7 @@ KNOWN_S = 30.0
 that would take no other kind, as an older program does, is not sent each of them twice for so long."""
 
 
-class Pace:
+class WriteLatency:
     """Estimates of each peer's chunk write latency, on trio's clock."""
 
     def __init__(self) -> None:

@@ -98,7 +98,7 @@ def guests_in(state: LedgerState) -> tuple[Holder, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class ChunkPlacement:
     """A snapshot of chunk placement, from this node's copy of the cluster state.
 
     Args:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesh.names import NodeId
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 
 RTT_STEP_S = 0.005
 """Round-trip times within one step count as equal, so that reads on a LAN are spread over all holders."""
@@ -14,7 +14,12 @@ RTT_S_MAX = 10.0
 
 
 def read_order(
-    me: NodeId, name: bytes, places: Places, *, is_here: Callable[[NodeId], bool], rtt_s: Callable[[NodeId], float]
+    me: NodeId,
+    name: bytes,
+    places: ChunkPlacement,
+    *,
+    is_here: Callable[[NodeId], bool],
+    rtt_s: Callable[[NodeId], float],
 ) -> list[NodeId]:
     """List the other trusted nodes: the chunk's holders in this node's zone, its other holders from the nearest, and
     then the nodes that may have a copy by chance. Nodes that are down come last."""

@@ -28,7 +28,7 @@ from storage.chunks.chunk_store import Opened
 from storage.chunks.chunk_writer import ChunkWriter
 from storage.chunks.chunks import Plain
 from storage.chunks.last_copies import LastCopies
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication.chunk_calls import (
     ASK,
     FETCH,
@@ -49,12 +49,12 @@ from storage.replication.chunk_calls import (
     ListChunks,
 )
 from storage.replication.hedged_fetch import first_given
-from storage.replication.latency import Pace
+from storage.replication.latency import WriteLatency
 from storage.replication.outside import Outside, nodes_then_outside
-from storage.replication.placement import JOIN_POLL_S, JOIN_S, Places
+from storage.replication.placement import JOIN_POLL_S, JOIN_S, ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import ranked
-from storage.replication.write_quorum import Tally
+from storage.replication.write_quorum import WriteQuorum
 
 ResultT = TypeVar("ResultT")
 
@@ -78,16 +78,16 @@ DISK_THREADS = 12
 
 
 @dataclass(frozen=True, slots=True)
-class _Carried:
+class _ChunkWrite:
     """One chunk write in progress to all of its replicas."""
 
     chunk: KeepChunk
     stand_ins: Iterator[NodeId]
-    tally: Tally
+    tally: WriteQuorum
     deadline: float
 
 
-class Copies:
+class ChunkReplicator:
     """Writes and fetches chunks across nodes, and serves the chunk requests of other nodes.
 
     Args:
@@ -104,11 +104,11 @@ class Copies:
     def __init__(
         self,
         me: NodeId,
-        store: Shelf,
+        store: LazyChunkStore,
         peers: Peers,
         server: RpcServer,
         *,
-        places: Callable[[], Places],
+        places: Callable[[], ChunkPlacement],
         refresh: Callable[[float], Awaitable[object]],
         is_here: Callable[[NodeId], bool],
         check_copy: Callable[[], None],
@@ -120,7 +120,7 @@ class Copies:
         self._refresh = refresh
         self._is_here = is_here
         self._check_copy = check_copy
-        self._pace = Pace()
+        self._pace = WriteLatency()
         self._nursery: trio.Nursery | None = None
         self.late_bytes = 0
         """Of chunks that are safe, and whose last copy is on its way."""
@@ -183,12 +183,12 @@ class Copies:
                 what, why=why, hint="start or add a node, or remove lost nodes with `freecloud nodes remove`"
             )
 
-    async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> Tally:
+    async def _try_to_keep(self, name: bytes, sealed: bytes, deadline: float) -> WriteQuorum:
         """By the layout as it is known now."""
         assert self._nursery is not None, "`run` carries the copies"
         places = self._places()
         seats = places.seats(name)
-        tally = Tally(name, places, len(seats), places.enough(name))
+        tally = WriteQuorum(name, places, len(seats), places.enough(name))
         if seats:
             await trio.lowlevel.checkpoint_if_cancelled()  # at the node's end nobody carries any more
             self._nursery.start_soon(self._carry, KeepChunk(name, sealed, places.version), seats, tally, deadline)
@@ -200,9 +200,11 @@ class Copies:
                     tally.scope.cancel()
         return tally
 
-    async def _carry(self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: Tally, deadline: float) -> None:
+    async def _carry(
+        self, chunk: KeepChunk, seats: Sequence[NodeId | None], tally: WriteQuorum, deadline: float
+    ) -> None:
         """All copies of one chunk."""
-        carried = _Carried(chunk, self._stand_ins(tally), tally, deadline)
+        carried = _ChunkWrite(chunk, self._stand_ins(tally), tally, deadline)
         order, sooner = sorted(seats, key=self._expected_s), self._how_many_sooner(tally)
         first, expected_s = order[:sooner], self._expected_s(order[:sooner][-1])
         try:
@@ -220,7 +222,7 @@ class Copies:
         finally:
             self.late_bytes -= tally.late_bytes
 
-    async def _note_decided(self, carried: _Carried, begun: float) -> None:
+    async def _note_decided(self, carried: _ChunkWrite, begun: float) -> None:
         tally = carried.tally
         await tally.decided.wait()
         if tally.is_safe:
@@ -230,7 +232,7 @@ class Copies:
         if self.late_bytes > LATE_BYTES_MAX:
             tally.scope.cancel()  # what is missing is a debt now
 
-    def _how_many_sooner(self, tally: Tally) -> int:
+    def _how_many_sooner(self, tally: WriteQuorum) -> int:
         """Of all copies of a chunk. Where the last ones cannot keep up, all go at once, so that whoever sends waits."""
         is_late = self.late_bytes > LATE_BYTES_MAX // 4
         return tally.coming if is_late or tally.places.is_moving(tally.name) else tally.enough
@@ -241,11 +243,11 @@ class Copies:
             return inf
         return 0.0 if seat == self._me else self._pace.expected_s(seat)
 
-    def _stand_ins(self, tally: Tally) -> Iterator[NodeId]:
+    def _stand_ins(self, tally: WriteQuorum) -> Iterator[NodeId]:
         """Each is asked for one seat alone. They are looked for when the first one is needed, which is rare."""
         yield from sorted(tally.places.stand_ins(tally.name), key=lambda node_id: not self._is_here(node_id))
 
-    async def _fill(self, seat: NodeId | None, carried: _Carried, *, is_doubted: bool = False) -> None:
+    async def _fill(self, seat: NodeId | None, carried: _ChunkWrite, *, is_doubted: bool = False) -> None:
         """One copy: by whom it is for, or by the first who takes it in his stead. Who is away is asked last."""
         tally, own = carried.tally, [] if seat is None else [seat]
         is_here = seat is not None and self._is_here(seat) and not is_doubted
@@ -268,7 +270,7 @@ class Copies:
                 return
         tally.end(seat, is_kept=False)
 
-    async def _fill_last(self, seat: NodeId | None, carried: _Carried, expected_s: float) -> None:
+    async def _fill_last(self, seat: NodeId | None, carried: _ChunkWrite, expected_s: float) -> None:
         """A copy that counts only if the others take longer than they should; they are expected to take so long."""
         tally, now, is_doubted = carried.tally, trio.current_time(), False
         due = now + self._pace.patience_s()
@@ -286,7 +288,7 @@ class Copies:
         await tally.wait_until(due)
         await self._fill(seat, carried, is_doubted=is_doubted)
 
-    async def _leave(self, seat: NodeId, carried: _Carried) -> FreecloudError | None:
+    async def _leave(self, seat: NodeId, carried: _ChunkWrite) -> FreecloudError | None:
         """Why it did not take the chunk, if it did not."""
         deadline = min(carried.deadline, trio.current_time() + KEEP_S)
         try:
@@ -412,7 +414,7 @@ class Copies:
             self._check_copy()
             await self._put(name, sealed, is_compared=True)
         except FreecloudError:
-            pass  # `upkeep` comes to it; a failed disk ends `run`
+            pass  # `RepairWorker` comes to it; a failed disk ends `run`
         finally:
             self.late_bytes -= len(sealed)
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 import trio
 
 from mesh.names import NodeId
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 
 
 @dataclass(slots=True)
-class Tally:
+class WriteQuorum:
     """Counts the stored and pending copies of one chunk write, and signals when its outcome is decided."""
 
     name: bytes
-    places: Places
+    places: ChunkPlacement
     coming: int  # seats for which a copy may still be made
     enough: int  # copies, at the least
     kept: int = 0

@@ -15,8 +15,8 @@ import pytest
 
 from bench.meshes import manifest_with
 from consensus.ledger.leader_duties import OUT_AFTER_S
-from gossip.judgement import STILL_TOLD_S
 from gossip.profiles import LAN
+from gossip.suspicion_handler import STILL_TOLD_S
 from scheduler.planning.model import EXCLUSIVE_WAIT_S
 from tests.e2e.cluster import wait_until
 from tests.e2e.cuts import (

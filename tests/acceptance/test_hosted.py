@@ -19,7 +19,7 @@ import psycopg
 import pytest
 
 from bench.processes import pss_mib
-from daemon.sql.guest_tunnel import ENCRYPTION_REQUESTS, SESSIONS_MAX
+from daemon.sql.untrusted_tunnel import ENCRYPTION_REQUESTS, SESSIONS_MAX
 from query.pgwire.requests import startup
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.hosted import PORT, Service, variables_in

@@ -13,8 +13,8 @@ import pytest
 
 from bench.meshes import scratch
 from consensus.fsm.deferred_commits import DEFERRED_S
-from query.execution.proposing import COMMIT_S
-from query.locking.permits import STREAM
+from query.execution.commit.proposal import COMMIT_S
+from query.locking.insert_locks import STREAM
 from tests.acceptance.test_sql_locks import leader_first
 from tests.acceptance.test_sql_promises import DONE, told
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until

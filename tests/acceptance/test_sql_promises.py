@@ -33,7 +33,7 @@ from daemon.config.config import split_address
 from daemon.sql.sql_access import here
 from mesh.errors import FreecloudError
 from query.pgwire import replies, requests
-from query.session.definitions import AHEAD_ROWS_MIN
+from query.session.ddl.definitions import AHEAD_ROWS_MIN
 from tests.e2e.cluster import WAIT_S, Cluster, Daemon, cluster, wait_until
 from tests.e2e.pgbench import pgbench, unbalanced
 from tests.e2e.sql import ask

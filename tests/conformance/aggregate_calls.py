@@ -11,7 +11,7 @@ import apsw
 import psycopg
 
 from query import types
-from query.context.settings import DEFAULT_SETTINGS, Moment
+from query.context.settings import DEFAULT_SETTINGS, StatementContext
 from query.errors import SqlError
 from query.functions import all as functions
 from query.functions.library import Aggregate, Scalar
@@ -165,7 +165,7 @@ class Library:
 
 
 def _told(found: Aggregate | Scalar, kinds: tuple[int, ...]) -> list[object]:
-    first: list[object] = [Moment()] if found.momentary else []
+    first: list[object] = [StatementContext()] if found.momentary else []
     return [*first, kinds] if found.typed else first
 
 

@@ -18,7 +18,7 @@ import apsw
 import psycopg
 
 from query import types
-from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
+from query.context.settings import DEFAULT_SETTINGS, Settings, StatementContext
 from query.errors import SqlError
 from query.functions import all as functions
 from query.functions import keywords
@@ -237,7 +237,7 @@ def result_of(call: Call) -> int:
 
 
 def told(function: Scalar | Rows, kinds: tuple[int, ...], settings: Settings) -> list[object]:
-    first: list[object] = [Moment(settings, random=random.Random(1))] if function.momentary else []
+    first: list[object] = [StatementContext(settings, random=random.Random(1))] if function.momentary else []
     return [*first, kinds] if function.typed else first
 
 

@@ -24,17 +24,17 @@ from query.bind.queries import Binder
 from query.bind.simplifying import simplified
 from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import CATALOG, FIRST_OID, Column, Key, Table, View, ViewColumn
-from query.context.settings import DEFAULT_SETTINGS, Moment, Settings
+from query.context.settings import DEFAULT_SETTINGS, Settings, StatementContext
 from query.emit.queries import Emitter, write_query
 from query.errors import SqlError
 from query.execution.connection import Connection
-from query.execution.retracing import Retracing
-from query.execution.sqlite_errors import translated
+from query.execution.reading.error_order import ErrorOrderEmulation
+from query.execution.reading.sqlite_errors import translated
 from query.parse import tree
 from query.parse.statement import parse
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
 from query.store.numerics import key_of, scale_of, scaled
+from query.store.standalone import StandaloneStore
 from query.types import NUMERIC, RECORD, Value
 from query.values.codecs import codec_of
 
@@ -157,7 +157,7 @@ class Mirror:
     def __init__(self, conninfo: str) -> None:
         self.server = psycopg.connect(conninfo, autocommit=True)
         self._folder = TemporaryDirectory(prefix="mirror-")
-        self._store = Alone(Path(self._folder.name))
+        self._store = StandaloneStore(Path(self._folder.name))
         self._connection = Connection(self._store.connect())
         self._connection.sqlite.set_progress_handler(self._is_too_long, 1000)
         self._reader = CatalogReader()
@@ -262,7 +262,7 @@ class Mirror:
             raise failure
         now_us = time.time_ns() // 1000 - EPOCH_S * 1_000_000
         settings = replace(self._settings, now_us=now_us)
-        moment = Moment(settings, now_us, now_us, "postgres", "postgres", random=Random(6))
+        moment = StatementContext(settings, now_us, now_us, "postgres", "postgres", random=Random(6))
         self._connection.begin(lambda: moment)
         codecs = [(codec_of(output.type), output.typmod) for output in bound.outputs]
 
@@ -272,7 +272,9 @@ class Mirror:
 
         rows = tuple(
             tuple(text(value, place) for place, value in enumerate(row[: len(codecs)]))
-            for row in Retracing(bound, statement, catalog, lambda _: context).rows(self._connection, catalog, ())
+            for row in ErrorOrderEmulation(bound, statement, catalog, lambda _: context).rows(
+                self._connection, catalog, ()
+            )
         )
         outputs = bound.outputs
         return Answer("", "", tuple(one.type for one in outputs), tuple(one.name for one in outputs), rows)

@@ -12,8 +12,8 @@ from query.pgwire.login import Client
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
 from query.shards.holding.in_process import InProcessHolders
-from query.store.alone import Alone
-from query.store.upkeep import Upkeep
+from query.store.maintenance import StoreMaintenance
+from query.store.standalone import StandaloneStore
 
 PORT = 6754
 
@@ -37,15 +37,15 @@ class Trusting:
 @asynccontextmanager
 async def serving_sessions(folder: Path) -> AsyncIterator[str]:
     """A server with an empty database, on a socket in this folder; gives what psql and libpq need to find it."""
-    async with _serving(Alone(folder / "store"), folder) as conninfo:
+    async with _serving(StandaloneStore(folder / "store"), folder) as conninfo:
         yield conninfo
 
 
-class Twin(Alone):
+class Twin(StandaloneStore):
     """One of two stores that apply the same entries."""
 
-    other: Alone
-    first: Alone  # the holders of shards follow it
+    other: StandaloneStore
+    first: StandaloneStore  # the holders of shards follow it
 
     @property
     def holders(self) -> InProcessHolders:
@@ -53,7 +53,7 @@ class Twin(Alone):
 
     def apply(self, entry: bytes, time_ms: int = 0) -> str:
         try:
-            Alone.apply(self.other, entry, time_ms)
+            StandaloneStore.apply(self.other, entry, time_ms)
         finally:  # one that is refused has its place in the ledger, too
             told = super().apply(entry, time_ms)
         return told
@@ -70,13 +70,13 @@ async def serving_twins(folder: Path) -> AsyncIterator[tuple[str, str]]:
 
 
 @asynccontextmanager
-async def _serving(store: Alone, folder: Path) -> AsyncIterator[str]:
+async def _serving(store: StandaloneStore, folder: Path) -> AsyncIterator[str]:
     server = PgServer(Sessions(store).begin, Trusting(), server_salt=b"of this server")
     unix = trio.socket.socket(trio.socket.AF_UNIX)
     await unix.bind(str(folder / f".s.PGSQL.{PORT}"))
     unix.listen(10)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Upkeep(store.part).run)  # a unique index on many rows waits for it
+        nursery.start_soon(StoreMaintenance(store.part).run)  # a unique index on many rows waits for it
         await nursery.start(server.run, [trio.SocketListener(unix)])
         yield f"host={folder} port={PORT} user={USER} dbname={DATABASE}"
         nursery.cancel_scope.cancel()

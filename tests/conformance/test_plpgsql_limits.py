@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError, SqlUnavailable
-from query.execution.plans import OldPlan
+from query.execution.planning.plans import StalePlan
 from query.plpgsql import results
 from query.plpgsql.conditions import is_catchable
 from query.plpgsql.parser import parse_body
@@ -66,6 +66,6 @@ def test_an_unsupported_statement_fails_when_reached_and_others_does_not_hide_it
 
 
 def test_no_handler_sees_a_retry_or_a_lost_connection() -> None:
-    assert not is_catchable(OldPlan())
+    assert not is_catchable(StalePlan())
     assert not is_catchable(SqlUnavailable("53000", "no leader"))
     assert is_catchable(SqlError("40P01", "deadlock detected"))

@@ -13,8 +13,8 @@ from random import Random
 import pytest
 
 from query import types
+from query.retrace.emulation import ROWS_MAX
 from query.retrace.orders import WORD, hash_of, sort_order
-from query.retrace.verdict import ROWS_MAX
 from tests.conformance.mirrored import Mirror
 from tests.postgres import Postgres
 

@@ -11,10 +11,10 @@ import psycopg
 import pytest
 import trio
 
-from query.execution import retracing
-from query.execution.overlay import IN_VAIN_MAX
+from query.execution.reading import error_order
+from query.execution.uncommitted.overlay import IN_VAIN_MAX
 from query.retrace import values
-from query.retrace.verdict import ROWS_MAX
+from query.retrace.emulation import ROWS_MAX
 from tests.conformance.mirrored import Answer, answer_of
 from tests.conformance.served_sessions import serving_sessions
 from tests.postgres import Postgres
@@ -126,5 +126,5 @@ async def test_and_after_too_many_steps(monkeypatch: pytest.MonkeyPatch) -> None
 
 async def test_a_row_that_is_found_by_its_key_is_not_doubted(monkeypatch: pytest.MonkeyPatch) -> None:
     async with served() as ours:
-        monkeypatch.delattr(retracing, "retrace")
+        monkeypatch.delattr(error_order, "retrace")
         assert (await answers(ours, "select id from a where v::int > 0 and id = $1; 1"))[0].rows == (("1",),)

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from query.execution.runner import THREADS_MAX
-from query.session import calling_statements, routine_host
+from query.session.procedural import calling_statements, routine_host
 from tests.conformance.served_sessions import serving_sessions, serving_twins
 from tests.conformance.test_pg_dump import Server, contents, dump_of, run, theirs
 from tests.conformance.test_session_scripts import asked
@@ -189,7 +189,7 @@ async def test_positions_that_would_give_another_result_are_refused(monkeypatch:
 
 async def test_recursion_notices_and_rows_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routine_host, "NOTICES_MAX", 3)
-    monkeypatch.setattr("query.session.nested_statements.ROWS_MAX", 2000)
+    monkeypatch.setattr("query.session.procedural.nested_statements.ROWS_MAX", 2000)
 
     def client(connection: psycopg.Connection) -> None:
         assert error_of(connection, "SELECT deeper(1)") == ("54001", "stack depth limit exceeded")

@@ -13,8 +13,8 @@ from query.errors import SqlError
 from query.parse.statement import split
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
 from query.store.catalog import DATABASE, OWNER
+from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
 from tests.postgres import Postgres
 from tests.tiers import sized
@@ -63,7 +63,7 @@ async def executed(session: SqlSession, text: str) -> object:
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.stem)
 def test_a_session_does_what_postgresql_does(postgres: Postgres, tmp_path: Path, script: Path) -> None:
     async def compare(connection: psycopg.Connection) -> None:
-        session = await Sessions(Alone(tmp_path)).begin(OWNER.name, DATABASE.name, {})
+        session = await Sessions(StandaloneStore(tmp_path)).begin(OWNER.name, DATABASE.name, {})
         for text in split(script.read_text()):
             ours = await executed(session, text)
             if REFUSED_IF_SHARDED.match(str(ours)):

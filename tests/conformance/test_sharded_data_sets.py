@@ -19,8 +19,8 @@ import trio
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
 from query.shards.snapshot import buffer_size
-from query.store.alone import Alone
-from query.store.upkeep import Upkeep
+from query.store.maintenance import StoreMaintenance
+from query.store.standalone import StandaloneStore
 from tests.conformance import data_sets
 from tests.conformance.clients import suites
 from tests.conformance.served_sessions import DATABASE, PORT, USER, Trusting
@@ -127,23 +127,23 @@ def options(strategy: str, key: str) -> str:
     return f"shard_key = {key}"
 
 
-def with_server(folder: Path, use: Callable[[Client, Alone], None]) -> None:
-    def as_client(store: Alone) -> None:
+def with_server(folder: Path, use: Callable[[Client, StandaloneStore], None]) -> None:
+    def as_client(store: StandaloneStore) -> None:
         with psycopg.connect(f"host={folder} port={PORT} user={USER} dbname={DATABASE}", autocommit=True) as client:
             use(client, store)
 
-    async def serve(store: Alone) -> None:
+    async def serve(store: StandaloneStore) -> None:
         server = PgServer(Sessions(store).begin, Trusting(), server_salt=b"of this server")
         unix = trio.socket.socket(trio.socket.AF_UNIX)
         await unix.bind(str(folder / f".s.PGSQL.{PORT}"))
         unix.listen(10)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Upkeep(store.part).run)
+            nursery.start_soon(StoreMaintenance(store.part).run)
             await nursery.start(server.run, [trio.SocketListener(unix)])
             await trio.to_thread.run_sync(as_client, store)
             nursery.cancel_scope.cancel()
 
-    with closing(Alone(folder / "store", holders=HOLDERS)) as store:
+    with closing(StandaloneStore(folder / "store", holders=HOLDERS)) as store:
         trio.run(serve, store)
 
 
@@ -167,21 +167,21 @@ def change(client: Client, data: DataSet) -> None:
         assert client.execute(statement.encode()).rowcount > 0
 
 
-def drain(store: Alone) -> None:
+def drain(store: StandaloneStore) -> None:
     trio.from_thread.run_sync(store.drain)
     with closing(store.connect()) as connection:
         assert buffer_size(connection)[0] == 0
 
 
 def compare(data: DataSet, strategy: str, folder: Path) -> None:
-    def ask_whole(client: Client, _store: Alone) -> None:
+    def ask_whole(client: Client, _store: StandaloneStore) -> None:
         data.load(client)
         before = answers(client, data, "whole")
         change(client, data)
         data.whole = [before, answers(client, data, "whole, changed")]
         assert data.whole[0] != data.whole[1]
 
-    def ask_sharded(client: Client, store: Alone) -> None:
+    def ask_sharded(client: Client, store: StandaloneStore) -> None:
         before, after = data.whole
         data.load(client)
         convert(client, data, strategy)
@@ -201,7 +201,7 @@ def compare(data: DataSet, strategy: str, folder: Path) -> None:
 
 @pytest.mark.soak
 def test_converting_and_draining_a_shop_changes_no_answer(tmp_path: Path) -> None:
-    def ask(client: Client, store: Alone) -> None:
+    def ask(client: Client, store: StandaloneStore) -> None:
         SHOP.load(client)
         whole = answers(client, SHOP, "whole")
         convert(client, SHOP, "hash")

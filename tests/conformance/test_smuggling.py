@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from scheduler.ingress.shortcut import Taken
+from scheduler.ingress.fast_path import FastPathRequest
 from tests.conformance.doors import warm_up
 from tests.conformance.smuggling import CASES
 from tests.unit.ingress.replicas import Field, field_of, table_of, target_of
@@ -153,13 +153,13 @@ async def test_a_hidden_request_stays_hidden(request_bytes: bytes, kind: str, wa
 
 
 async def test_a_warm_connection_leads_to_the_shortcut_and_the_pool(monkeypatch: pytest.MonkeyPatch) -> None:
-    send, sent = Taken.send, []
+    send, sent = FastPathRequest.send, []
 
-    def noted(taken: Taken) -> bool:
+    def noted(taken: FastPathRequest) -> bool:
         sent.append(send(taken))
         return sent[-1]
 
-    monkeypatch.setattr(Taken, "send", noted)
+    monkeypatch.setattr(FastPathRequest, "send", noted)
     async with before("by-chunks") as (field, _), await field.connect() as client:
         await warm_up(client, "web.localhost")
         sent.clear()

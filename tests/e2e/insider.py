@@ -20,8 +20,8 @@ import trio
 from daemon.cluster.membership import WELCOME, Welcome, trusted_peers
 from daemon.secrets.keys import GOSSIP, KeyHolder
 from daemon.version import FEATURE_LEVEL
+from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from gossip.messages import FetchFacts, MemberFacts, PageFacts, PushPull
-from gossip.seal import GossipKey, KeyRing, Seal
 from gossip.service import PUSH_PULL
 from mesh.names import NodeId
 from mesh.peers.join import JoinProfile, join
@@ -56,7 +56,7 @@ class Insider:
     """A member of which the others know nothing bad yet."""
 
     node: Node
-    seal: Seal
+    seal: DatagramCipher
     members: dict[str, NodeId]  # the others, by name
 
     async def facts(self, asked: NodeId, subjects: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
@@ -77,7 +77,7 @@ async def insider(of: Daemon, folder: Path, *flags: str) -> AsyncIterator[Inside
     welcome = WELCOME.decode(answer, Welcome)
     keys = KeyHolder(identity).ring({(key.purpose, key.generation): key for key in welcome.keys}, GOSSIP)
     ring = KeyRing(tuple(GossipKey(generation, key) for generation, key in keys))
-    seal = Seal(ring, me=identity.node_id, boot_counter=BOOT[0], boot_nonce=BOOT[1], is_member=lambda _: True)
+    seal = DatagramCipher(ring, me=identity.node_id, boot_counter=BOOT[0], boot_nonce=BOOT[1], is_member=lambda _: True)
     node = Node(identity, welcome.mesh_id)
     node.boot_counter, node.boot_nonce = BOOT
     async with trio.open_nursery() as nursery:

@@ -7,15 +7,15 @@ from typing import Any, cast
 
 import trio
 
-import daemon.edge.untrusted.guest
+import daemon.edge.untrusted.node
 from daemon.__main__ import main
 from mesh.rpc.server import Caller
 from storage.replication.chunk_calls import ChunkKept
-from storage.replication.guest_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
-from storage.replication.guest_store import GuestStore
+from storage.replication.untrusted_calls import ChunkProof, KeepForOthers, Named, ProveChunk, SaidToBeHeld, proof_of
+from storage.replication.untrusted_store import UntrustedStore
 
 
-class Liar(GuestStore):
+class Liar(UntrustedStore):
     """It has heard of chunks by their names alone."""
 
     async def _keep(self, caller: Caller, chunk: KeepForOthers) -> ChunkKept:
@@ -32,5 +32,5 @@ class Liar(GuestStore):
 
 
 if __name__ == "__main__":
-    cast(Any, daemon.edge.untrusted.guest).GuestStore = Liar
+    cast(Any, daemon.edge.untrusted.node).GuestStore = Liar
     sys.exit(main(sys.argv[1:]))

@@ -24,7 +24,7 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.security.identity import load_identity
 from query.store.entries import PART as SQL
 from query.store.tables import open_store
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import StoredObject
 from storage.index.index_rules import PART, part_of
@@ -61,7 +61,7 @@ class OpenedHome:
             _replay(state, record.number, log, snapshots)
         ledger: Any = SimpleNamespace(state=self._state)
         self._keys = SealedBucketKeys(ledger, SealedSecrets(ledger, KeyHolder(identity)))
-        self.chunks = Shelf(home.chunks)
+        self.chunks = LazyChunkStore(home.chunks)
         log.close()
 
     def close(self) -> None:

@@ -12,7 +12,7 @@ from typing import LiteralString
 
 import psycopg
 
-from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.encrypted_sqlite import connect_to_read
 from consensus.fsm.state_files import file_name, newest
 from consensus.ledger.boot import _load
 from consensus.log.disk import RealDisk

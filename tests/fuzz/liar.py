@@ -10,7 +10,8 @@ import random
 from contextlib import suppress
 from dataclasses import replace
 
-from gossip.anti_entropy import Conversation
+from gossip.anti_entropy import PushPullInitiator
+from gossip.encryption import SEAL_OVERHEAD_BYTES
 from gossip.messages import (
     GOSSIP,
     Ack,
@@ -45,7 +46,6 @@ from gossip.messages import (
 from gossip.outbox import Exchange
 from gossip.profiles import DATAGRAM_BYTES_MAX, LAN
 from gossip.record import RECORD, SIGNING_DOMAIN, SignedRecord
-from gossip.seal import SEAL_OVERHEAD_BYTES
 from gossip.swim import Swim
 from mesh.errors import ProtocolError, UpgradeNeeded
 from tests.fuzz import messages
@@ -102,7 +102,7 @@ def lies(raw: bytes) -> None:
     GOSSIP.decode(GOSSIP.encode(swim.answer(now, PushPull(FetchFacts(tuple(KEYS))))))
 
 
-def _tell(swim: Swim, now: float, conversation: Conversation, step: bytes) -> None:
+def _tell(swim: Swim, now: float, conversation: PushPullInitiator, step: bytes) -> None:
     """Only what the node's shell expects to be raised is let pass."""
     try:
         message: object = GOSSIP.decode(step)

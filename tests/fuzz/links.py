@@ -11,8 +11,8 @@ from mesh.errors import InviteRefused, ProtocolError
 from mesh.link.bulk_conn import read_call
 from mesh.link.framing import END, MORE, PAYLOAD_BYTES_MAX, Frame, FrameDecoder, FrameKind, encode_frame
 from mesh.link.mux import Mux
-from mesh.link.mux_events import ANSWERING_S, MuxConfig, MuxEvent, NoticeReceived, ResetReason, StreamData
-from mesh.link.priorities import Lane
+from mesh.link.mux_events import ANSWERING_S, MuxConfig, MuxEvent, OneWayReceived, ResetReason, StreamData
+from mesh.link.priorities import Priority
 from mesh.link.unary import read_notice
 from mesh.names import MeshId
 from mesh.security import invite
@@ -45,7 +45,7 @@ def frames(raw: bytes) -> None:
     if not arrived:
         return
     mux, sent, now = Mux(CONFIG, dialled=bool(how & DIALLED), now=0.0), b"", 0.0
-    ended = {ours := mux.open_stream(Lane.CONTROL, b"ours")}
+    ended = {ours := mux.open_stream(Priority.CONTROL, b"ours")}
     mux.send(ours, bytes(30), end=True)
     if how & RETIRED:
         mux.retire()
@@ -68,7 +68,7 @@ def frames(raw: bytes) -> None:
 
 def _act_on(mux: Mux, event: MuxEvent, ended: set[int]) -> None:
     """As the users of a link do; the first byte of what came says which of them."""
-    if isinstance(event, NoticeReceived):
+    if isinstance(event, OneWayReceived):
         if event.payload[0] == 0:
             read_notice(event.lane, event.payload, 0.0)
         mux.notice(event.lane, LONG if event.payload == b"long" else event.payload)
@@ -90,19 +90,19 @@ def _act_on(mux: Mux, event: MuxEvent, ended: set[int]) -> None:
 
 
 def _open(stream: int) -> bytes:
-    return encode_frame(FrameKind.OPEN, b"header", stream=stream, flags=Lane.CONTROL)
+    return encode_frame(FrameKind.OPEN, b"header", stream=stream, flags=Priority.CONTROL)
 
 
 def _data(payload: bytes, stream: int = 1, flags: int = 0) -> bytes:
-    return encode_frame(FrameKind.DATA, payload, stream=stream, flags=flags | Lane.CONTROL)
+    return encode_frame(FrameKind.DATA, payload, stream=stream, flags=flags | Priority.CONTROL)
 
 
 def _window(stream: int, credit: int) -> bytes:
-    return encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=stream, flags=Lane.CONTROL)
+    return encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=stream, flags=Priority.CONTROL)
 
 
 def _notice(payload: bytes, flags: int = 0) -> bytes:
-    return encode_frame(FrameKind.NOTICE, payload, flags=flags | Lane.CONTROL)
+    return encode_frame(FrameKind.NOTICE, payload, flags=flags | Priority.CONTROL)
 
 
 FRAMES = (

@@ -25,6 +25,7 @@ from consensus.log.segments import (
     decode_header,
     encode_header,
 )
+from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from gossip.messages import (
     GOSSIP,
     Ack,
@@ -40,7 +41,6 @@ from gossip.messages import (
     WirePacket,
     decode_packet,
 )
-from gossip.seal import GossipKey, KeyRing, Seal
 from mesh.errors import DamagedError, FreecloudError, ProtocolError, UpgradeNeeded
 from mesh.link.bulk_conn import call_head
 from mesh.link.methods import FOREVER
@@ -126,7 +126,7 @@ AS_IT_IS = 0xFF
 def gossip(raw: bytes) -> None:
     """Datagrams one after the other to one node. The first byte of each says who has sealed it, and how."""
     ring = KeyRing((KEYS[2], KEYS[1]))
-    ours = Seal(ring, me=OURS, boot_counter=1, boot_nonce=b"n" * 8, is_member=lambda other: other == THEIRS)
+    ours = DatagramCipher(ring, me=OURS, boot_counter=1, boot_nonce=b"n" * 8, is_member=lambda other: other == THEIRS)
     for datagram in raw.split(BETWEEN)[:8]:
         for arrived in sealed(datagram[0], datagram[1:]) if datagram else (b"",):
             try:
@@ -139,7 +139,7 @@ def sealed(how: int, payload: bytes) -> tuple[bytes, ...]:
     """By bits: the key's generation (two), a stranger, a later start, another nonce, sent twice, damaged."""
     if how == AS_IT_IS:
         return (payload,)
-    sender = Seal(
+    sender = DatagramCipher(
         KeyRing((KEYS[how % 4 or 2],)),
         me=STRANGER if how & 4 else THEIRS,
         boot_counter=2 if how & 8 else 1,
@@ -368,7 +368,7 @@ TARGETS = (
             "mesh/link/mux_state.py": "",
             "mesh/link/oneway.py": "",
             "mesh/link/keepalive.py": "",
-            "mesh/link/unary.py": "Questions",
+            "mesh/link/unary.py": "UnaryCalls",
         },
         0.5,
         links.with_other_frames,
@@ -379,14 +379,17 @@ TARGETS = (
         links.line_calls,
         (call_head(b"\x04echo", 1000) + b"request", call_head(b"\x04echo", FOREVER)),
         (b"\xff",),
-        {"mesh/link/bulk_conn.py": "BulkLine begin_line read_opening _exactly"},
+        {"mesh/link/bulk_conn.py": "BulkConnection begin_line read_opening _exactly"},
     ),
     Target(
         "gossip",
         gossip,
         MEETINGS,
         (BETWEEN, b"\xff", b"\x92", b"\xc4\x08", b"claim", b"suspect"),
-        {"gossip/seal.py": "Seal.set_ring Seal.seal", "gossip/messages.py": "Evidence.__str__"},
+        {
+            "gossip/encryption.py": "DatagramCipher.set_ring DatagramCipher.seal",
+            "gossip/messages.py": "Evidence.__str__",
+        },
         0.3,
         with_other_updates,
     ),
@@ -398,7 +401,7 @@ TARGETS = (
         {
             "gossip/anti_entropy.py": "",
             "gossip/record.py": "fitted _shortened publish issue",
-            "gossip/judgement.py": "hear may_judge postpone forget",
+            "gossip/suspicion_handler.py": "hear may_judge postpone forget",
         },
         0.05,
         liar.with_other_values,

@@ -22,7 +22,7 @@ from daemon.client import _parsed, problem_to_error
 from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file
 from daemon.config.config import load_config
 from daemon.config.home import Home, load_ports
-from gossip.seal import GossipKey, KeyRing, Seal
+from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from mesh.errors import FreecloudError, ProtocolError, UpgradeNeeded, UsageError
 from mesh.http.http1 import RequestReader, ResponseReader
 from mesh.http.limits import HttpLimits
@@ -230,8 +230,8 @@ OURS, THEIRS = node_id_of(b"a" * 32), node_id_of(b"b" * 32)
 RING = KeyRing((GossipKey(2, b"k" * 32), GossipKey(1, b"j" * 32)))
 
 
-def seal_of(node: Any) -> Seal:
-    return Seal(RING, me=node, boot_counter=1, boot_nonce=b"n" * 8, is_member=lambda other: other == THEIRS)
+def seal_of(node: Any) -> DatagramCipher:
+    return DatagramCipher(RING, me=node, boot_counter=1, boot_nonce=b"n" * 8, is_member=lambda other: other == THEIRS)
 
 
 @given(st.binary(max_size=200))

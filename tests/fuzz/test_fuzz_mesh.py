@@ -12,8 +12,8 @@ from mesh.link.framing import FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, Frame, FrameDe
 from mesh.link.hello import LINK
 from mesh.link.methods import RPC
 from mesh.link.mux import Mux
-from mesh.link.mux_events import MuxConfig, NoticeReceived, StreamData
-from mesh.link.priorities import Lane
+from mesh.link.mux_events import MuxConfig, OneWayReceived, StreamData
+from mesh.link.priorities import Priority
 from mesh.names import MeshId
 from mesh.security.identity import certificate_public_key
 from mesh.security.invite import InvitePin, InviteToken, decode_token, encode_token
@@ -117,7 +117,7 @@ def test_a_decoder_holds_at_most_one_frame_of_anything(raw: bytes) -> None:
 def test_a_mux_takes_any_frames_or_says_that_the_protocol_was_broken(raw: list[bytes], dialled: bool) -> None:
     mux = Mux(MuxConfig(urgent_frames_max=20), dialled=dialled, now=0.0)
     if dialled:
-        mux.open_stream(Lane.CONTROL, b"ours")
+        mux.open_stream(Priority.CONTROL, b"ours")
     try:
         for frame in FrameDecoder().feed(b"".join(raw)):
             mux.receive(1.0, frame)
@@ -139,7 +139,7 @@ def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.
     sent: dict[int, bytes] = {}
     notices: list[bytes] = []
     for _ in range(data.draw(st.integers(1, 6))):
-        stream = ends[0].open_stream(Lane(data.draw(st.integers(0, 2))), b"")
+        stream = ends[0].open_stream(Priority(data.draw(st.integers(0, 2))), b"")
         sent[stream] = b""
     for number in range(data.draw(st.integers(1, 20))):
         stream = data.draw(st.sampled_from(sorted(sent)))
@@ -147,7 +147,7 @@ def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.
         ends[0].send(stream, payload)
         sent[stream] += payload
         notices.append(payload + b"!")
-        assert ends[0].notice(Lane.CONTROL, notices[-1])
+        assert ends[0].notice(Priority.CONTROL, notices[-1])
     arrived = dict.fromkeys(sent, b"")
     unread = dict.fromkeys(sent, 0)
     heard: list[bytes] = []
@@ -164,7 +164,7 @@ def test_whatever_two_muxes_do_every_message_arrives_once_and_in_order(data: st.
                 arrived[event.stream] += event.payload
                 unread[event.stream] += len(event.payload)
                 assert unread[event.stream] <= config.stream_window_bytes
-            elif isinstance(event, NoticeReceived):
+            elif isinstance(event, OneWayReceived):
                 heard.append(event.payload)
         ends[0].take_events()
         for stream, count in unread.items():

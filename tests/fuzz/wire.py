@@ -10,7 +10,6 @@ from typing import Any
 from query.attached.boundaries import Boundaries
 from query.errors import SqlError
 from query.pgwire import requests
-from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.client_protocol import ClientProtocol, LoginPolicy
 from query.pgwire.conversation import TURNS, Conversation
 from query.pgwire.framing import FatalError
@@ -18,7 +17,8 @@ from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol, Startup
 from query.pgwire.replies import message
 from query.pgwire.scram import PLAIN, PLUS, ScramServer, make_verifier
-from query.pgwire.statements import KnownWays
+from query.pgwire.statements import CodecCache
+from query.pgwire.transport import Answer, ClientGone
 from query.prepared import Execution, Prepared
 from query.types import Value
 from tests.unit.query.pgwire.dialogues import DIALOGUES, heard
@@ -83,7 +83,7 @@ def conversations(raw: bytes) -> None:
     """Whatever a client says, it is answered in whole messages, and no mistake of the program's is among them."""
     protocol, line = ServerProtocol(LIMITS), Halves(raw)
     protocol.begin_queries()
-    at_once(Conversation(protocol, Patient(), line, LIMITS, KnownWays()).run())
+    at_once(Conversation(protocol, Patient(), line, LIMITS, CodecCache()).run())
     answer = heard(line.sent + protocol.take_output())
     assert not any("CXX000" in each for each in answer), answer
 

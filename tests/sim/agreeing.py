@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from consensus.fsm.parts import StoredPart
-from consensus.ledger.boot import Doubt, mark_of, next_start, note_registered
+from consensus.ledger.boot import CloneGuard, mark_of, next_start, note_registered
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import NoSpace
 from consensus.log.log_store import LogOptions, LogStore
@@ -57,7 +57,7 @@ class Agreeing(Seated):
         self._place = host.platter.place
         self.start = next_start(host.new_disk(), self.store.store_id, self._rng.randbytes, place=self._place)
         self.boot = self.start.boot
-        self.doubt = Doubt(node_id(host.name), doubted=self.start.copied)
+        self.doubt = CloneGuard(node_id(host.name), doubted=self.start.copied)
         self.snapshots = SnapshotStore(host.new_disk("snapshots/"), KEY, random_bytes=self._rng.randbytes)
         recovered = self.store.recovered(LEDGER_GROUP)
         ledger = world.options.constants.ledger

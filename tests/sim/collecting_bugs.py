@@ -11,11 +11,11 @@ from unittest.mock import patch
 import trio
 
 from storage.chunks.chunks import ChunkRef
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.index.content import unpack_refs
 from storage.index.index_entries import Content
 from storage.index.index_tables import IndexTables
-from storage.maintenance.repair import Upkeep
+from storage.maintenance.repair import RepairWorker
 from storage.objects.objects import Objects
 from storage.objects.uploads import Uploads
 from tests.sim.collecting import run, shape_of
@@ -23,7 +23,7 @@ from tests.sim.collecting import run, shape_of
 _all_versions = IndexTables.all_versions
 
 
-def _as_old_as_it_was(self: Shelf, name: bytes, sealed: bytes, **how: bool) -> None:
+def _as_old_as_it_was(self: LazyChunkStore, name: bytes, sealed: bytes, **how: bool) -> None:
     self._opened().put(name, sealed, **how)
 
 
@@ -40,16 +40,16 @@ async def _lists_alone(self: Objects, content: Content, cipher: object) -> Async
         yield ref
 
 
-async def _never(self: Upkeep, name: bytes, generation: int | None) -> bool:
+async def _never(self: RepairWorker, name: bytes, generation: int | None) -> bool:
     return False
 
 
 BUGS: dict[str, Callable[[], AbstractContextManager[object]]] = {
-    "a piece that is put again is as old as it was": lambda: patch.object(Shelf, "put", _as_old_as_it_was),
+    "a piece that is put again is as old as it was": lambda: patch.object(LazyChunkStore, "put", _as_old_as_it_was),
     "uploads under way are not asked for": lambda: patch.object(Uploads, "all_began_after", _none_under_way),
     "old versions need nothing": lambda: patch.object(IndexTables, "all_versions", _newest_alone),
     "what lists name is not needed": lambda: patch.object(Objects, "refs_of", _lists_alone),
-    "garbage is given copies": lambda: patch.object(Upkeep, "_is_garbage", _never),
+    "garbage is given copies": lambda: patch.object(RepairWorker, "_is_garbage", _never),
     "garbage stays for two hours": lambda: patch("storage.maintenance.repair.KEPT_S", 7200.0),
 }
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from consensus.ledger.duty_loop import PROPOSE_S, RETRY_S
-from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Seen, Sight
+from consensus.ledger.leader_duties import Duties, GossipStatus, GroupFacts, KeyMaker, MemberObservation
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.records import KeyGeneration, KeyShare, Member, SecretRecord
 from consensus.raft.outputs import Refusal
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.views import group_facts
 from mesh.names import NodeId
 from tests.sim.agreeing import Agreeing
@@ -52,7 +52,7 @@ class LeaderDuties:
         gossip: Gossiping,
         names: Mapping[NodeId, str],
         propose: Callable[[Entry, float, Callable[[Answer], None]], None],
-        pulse: Pulse,
+        pulse: ChangeSignal,
     ) -> None:
         self._world, self._host, self._agreeing = world, host, agreeing
         self._gossip, self._names, self._propose = gossip, names, propose
@@ -100,8 +100,11 @@ class LeaderDuties:
 
         self._propose(entry, PROPOSE_S, answered)
 
-    def _sights(self) -> dict[NodeId, Seen]:
-        return {view.node_id: Seen(Sight(view.state.value), view.since) for view in self._gossip.swim.view().values()}
+    def _sights(self) -> dict[NodeId, MemberObservation]:
+        return {
+            view.node_id: MemberObservation(GossipStatus(view.state.value), view.since)
+            for view in self._gossip.swim.view().values()
+        }
 
     def _facts(self) -> GroupFacts:
         raft = self._agreeing.group.status().raft

@@ -26,23 +26,23 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.proposals.outcomes import Committed
 from mesh.errors import DeadlineError, FreecloudError, OutcomeUnknown, UnreachableError
 from mesh.job import Jobs
-from mesh.loop.future import Waiting
+from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId
 from mesh.rpc.server import Caller, Method
 from storage.chunks.chunk_store import PACKED, PACKED_BYTES_MAX, ChunkStore
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.chunks.packed_segments import PackedSegments
 from storage.index.indexes import Indexes
-from storage.maintenance.guest_copies import GuestCopies
-from storage.maintenance.repair import SWEEP_EVERY_S, Upkeep
+from storage.maintenance.repair import SWEEP_EVERY_S, RepairWorker
+from storage.maintenance.untrusted_copies import UntrustedCopies
 from storage.objects.objects import Objects
 from storage.objects.service import Files
 from storage.objects.uploads import LATE_S, Uploads
-from storage.replication.guest_store import GuestStore
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
+from storage.replication.untrusted_store import UntrustedStore
 from tests.e2e.liar import Liar
 from tests.unit.storage.fake_files import FakeKeys, FakeLedger
 from tests.unit.storage.memory_folders import MemoryFolders, MemoryIndex
@@ -68,7 +68,7 @@ Handler = Callable[[Caller, Any], Awaitable[Any]]
 
 
 class _ThreadAtOnce:
-    """`OwnThread`, whose work is done before anybody can ask for it."""
+    """`DedicatedThread`, whose work is done before anybody can ask for it."""
 
     def __init__(self, name: str) -> None:
         self._done = trio.Event()
@@ -118,7 +118,7 @@ def made_up(seed: int, shape: Shape) -> Iterator[random.Random]:
             ("storage.index.content", "LIST_REFS", LIST_REFS),
             ("storage.objects.objects", "LIST_REFS", LIST_REFS),
             ("storage.objects.objects", "INLINE_REFS_MAX", INLINE_REFS_MAX),
-            ("storage.chunks.chunk_writer", "OwnThread", _ThreadAtOnce),
+            ("storage.chunks.chunk_writer", "DedicatedThread", _ThreadAtOnce),
             ("storage.maintenance.repair", "LOOK_EVERY_S", SWEEP_EVERY_S),  # a third of the work, and of the time
             ("trio.to_thread", "run_sync", at_once),
             ("storage.chunks.chunk_writer", "PACKED_BYTES_MAX", PACKED_BYTES_MAX if shape.is_packed else 0),
@@ -156,12 +156,12 @@ class World:
         self.distrusted: set[NodeId] = set()
         self._places = self._make_places()
 
-    def places(self) -> Places:
+    def places(self) -> ChunkPlacement:
         return self._places
 
-    def _make_places(self) -> Places:
+    def _make_places(self) -> ChunkPlacement:
         guests = tuple(Holder(node_id, "") for node_id in self.guests if node_id not in self.distrusted)
-        return Places(self.table, self.others, guests)
+        return ChunkPlacement(self.table, self.others, guests)
 
     async def travel(self) -> None:
         """The way of a message."""
@@ -236,7 +236,7 @@ class _Peers:
         life = self._world.servers[node_id].life
         if life is None or rng.random() < self._world.lost:
             raise UnreachableError(f"{node_id[0]} does not answer")
-        answer = Waiting[Any]()
+        answer = OneShotFuture[Any]()
         life.nursery.start_soon(life.answer, method, Caller(self._me, deadline), request, answer)
         result = await answer.wait()  # one always comes, from who is killed as well
         if trio.current_time() > deadline:
@@ -258,7 +258,7 @@ class _Server:
     def register(self, method: Method[Any, Any], handler: Handler) -> None:
         self._handlers[method.name] = handler
 
-    async def answer(self, method: Method[Any, Any], caller: Caller, request: Any, answer: Waiting[Any]) -> None:
+    async def answer(self, method: Method[Any, Any], caller: Caller, request: Any, answer: OneShotFuture[Any]) -> None:
         result: Any = UnreachableError("it was killed")
         try:
             result = await self._handlers[method.name](caller, request)
@@ -271,7 +271,7 @@ class _Server:
 class Life(_Server):
     """One start of a node: what is in its memory."""
 
-    def __init__(self, world: World, me: NodeId, shelf: Shelf, nursery: trio.Nursery) -> None:
+    def __init__(self, world: World, me: NodeId, shelf: LazyChunkStore, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
         self.shelf = shelf
         peers: Any = _Peers(world, me)
@@ -282,7 +282,7 @@ class Life(_Server):
         async def refresh(deadline: float) -> None:
             await ledger.read_barrier(deadline=deadline)
 
-        self.copies = Copies(
+        self.copies = ChunkReplicator(
             me,
             shelf,
             peers,
@@ -296,7 +296,7 @@ class Life(_Server):
         self.files = Files(
             ledger, Indexes(ledger), world.keys, Objects(self.copies), self.uploads, boottime=trio.current_time
         )
-        self.upkeep = Upkeep(
+        self.upkeep = RepairWorker(
             me,
             shelf,
             self.copies,
@@ -309,7 +309,7 @@ class Life(_Server):
             jobs=Jobs(),
             note=lambda kind, text: None,
         )
-        self.guest_copies = GuestCopies(
+        self.guest_copies = UntrustedCopies(
             me,
             shelf,
             peers,
@@ -347,7 +347,7 @@ class _Node(Generic[ServerT]):
         else:
             self._folders, self._index = self._folders.crash(self._world.rng), MemoryIndex()
 
-    def shelf(self) -> Shelf:
+    def shelf(self) -> LazyChunkStore:
         """Its disk, as a start finds it."""
         segments = PackedSegments(
             self._folders.folder(PACKED), segment_bytes=SEGMENT_BYTES, step_bytes=SEGMENT_BYTES // 4
@@ -372,7 +372,7 @@ class GuestNode(_Node[_Server]):
         async with trio.open_nursery() as nursery:
             self.life = _Server(nursery)
             server: Any = self.life
-            kind = Liar if self.id == self._world.liar else GuestStore
+            kind = Liar if self.id == self._world.liar else UntrustedStore
             nursery.start_soon(kind(shelf, server, lambda: None).run)
             task_status.started()
 
@@ -393,7 +393,7 @@ class FileNode(_Node[Life]):
             await life.upkeep.run()
 
 
-class _Shelf(Shelf):
+class _Shelf(LazyChunkStore):
     def __init__(self, store: ChunkStore, index: MemoryIndex) -> None:
         super().__init__(Path("in memory"))
         self._store, self._index = store, index

@@ -12,7 +12,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, replace
 
-from gossip.seal import GossipKey, KeyRing
+from gossip.encryption import GossipKey, KeyRing
 from tests.sim.checkers.gossip import check_gossip, disagreements
 from tests.sim.checkers.gossip_said import Said
 from tests.sim.checkers.violation import Violation

@@ -1,4 +1,4 @@
-"""The gossip half of a simulated node: the real `Swim` and `Seal`, with the world for a socket.
+"""The gossip half of a simulated node: the real `Swim` and `DatagramCipher`, with the world for a socket.
 
 What `gossip/service.py` does with trio is done here with the agenda, act for act: open, decode, receive; tick; send,
 probe over the link, carry on a push-pull conversation.
@@ -14,13 +14,13 @@ from math import inf
 from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
-from gossip.anti_entropy import Conversation
+from gossip.anti_entropy import PushPullInitiator
+from gossip.encryption import DatagramCipher, KeyRing
 from gossip.events import RecordChanged
 from gossip.messages import PushPull, PushPullReply, StreamAnswer, StreamProbe, decode_packet
 from gossip.outbox import Exchange, Output, ProbeByStream, Send
 from gossip.profiles import LAN, WAN, Profile
 from gossip.record import NodeRecord
-from gossip.seal import KeyRing, Seal
 from gossip.swim import Swim
 from mesh.errors import ExhaustedError, FailedError, ProtocolError, UpgradeNeeded
 from mesh.names import NodeId
@@ -111,7 +111,7 @@ class Gossiping:
             now=host.clock.monotonic(),
             silent_s=self._silent_s,
         )
-        self._seal = Seal(
+        self._seal = DatagramCipher(
             KeyRing(()), me=me, boot_counter=boot_counter, boot_nonce=boot_nonce, is_member=self.swim.is_member
         )
         self._openings = Openings(host.name, self._seal)
@@ -301,7 +301,7 @@ class Gossiping:
         """One call of a push-pull, whatever it is."""
         self._rpc.call(self._names[peer], "gossip.push-pull", request, CALL_S, answered)
 
-    def _ask_next(self, peer: NodeId, conversation: Conversation) -> None:
+    def _ask_next(self, peer: NodeId, conversation: PushPullInitiator) -> None:
         now = self._host.clock.monotonic()
         request = conversation.request
         if request is None or peer not in self._names:

@@ -8,9 +8,9 @@ from dataclasses import replace
 from consensus.groups.directory import GroupRecord
 from consensus.groups.hosted import ROUSE_EVERY_S
 from consensus.groups.placement import wished_voters
+from consensus.groups.reconciler import MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState
-from consensus.groups.steward import Steward
 from consensus.ledger.boot import mark_of
 from consensus.ledger.ledger_entries import Entry
 from consensus.replica.group_effects import Mode
@@ -72,7 +72,7 @@ class Hosted(Seated):
             rng=self._rng,
             now=self.now(),
         )
-        self.steward = Steward(record.slot, self.group)
+        self.steward = MembershipReconciler(record.slot, self.group)
         self.proposing = Proposing(world, host, rpc, self, names)
         self.reading = _Reading(world, host, rpc, self, names)
         self._role: tuple[object, ...] = ()

@@ -10,7 +10,7 @@ import hashlib
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import KeyGeneration
-from gossip.seal import GossipKey, KeyRing
+from gossip.encryption import GossipKey, KeyRing
 from mesh.names import NodeId
 from tests.sim.gossiping import Gossiping
 

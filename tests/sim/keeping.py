@@ -2,7 +2,7 @@
 
 What `storage/replication/replicator.py`, `moves.py` and `upkeep.py` do with trio and a disk is done here with calls and
 a set of names, step for step: the same questions in the same order, the same looks at the table before and after.
-`Places`, the table, what is agreed on it and the leader's duty are the product's own.
+`ChunkPlacement`, the table, what is agreed on it and the leader's duty are the product's own.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from consensus.layout.state import Arrived, Offer, for_layout
 from consensus.layout.table import COPIES
 from consensus.ledger.ledger_entries import Entry
 from mesh.names import NodeId
-from storage.replication.placement import Places, others_in, partition_of_chunk, reserves_in
+from storage.replication.placement import ChunkPlacement, others_in, partition_of_chunk, reserves_in
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.pieces import Pieces
 from tests.sim.client import Answer
@@ -64,9 +64,9 @@ class Keeping:
     def _held(self) -> dict[bytes, int]:
         return self._pieces.on[self._host.name]
 
-    def _places(self) -> Places:
+    def _places(self) -> ChunkPlacement:
         state = self._agreeing.state
-        return Places(state.layout.table, others_in(state), reserves=reserves_in(state))
+        return ChunkPlacement(state.layout.table, others_in(state), reserves=reserves_in(state))
 
     # --- to the holders (copies.py) ---------------------------------------------------------------------------
 
@@ -177,7 +177,7 @@ class Keeping:
         for piece, generation in list(self._held.items()):
             _Care(self, places, piece, generation).begin()
 
-    def drop(self, places: Places, piece: bytes, generation: int) -> None:
+    def drop(self, places: ChunkPlacement, piece: bytes, generation: int) -> None:
         """Throw it away, unless its place, or the piece, is another one since."""
         if self._places().accepts(piece, places.version) and self._held.get(piece) == generation:
             self._world.note(self._host.name, "drop", piece.hex()[:8])
@@ -292,7 +292,7 @@ class _Move:
 class _Care:
     """One look at a piece that is here: do those who are to hold it have it?"""
 
-    def __init__(self, keeping: Keeping, places: Places, piece: bytes, generation: int) -> None:
+    def __init__(self, keeping: Keeping, places: ChunkPlacement, piece: bytes, generation: int) -> None:
         self._keeping, self._places, self._piece, self._generation = keeping, places, piece, generation
         self._holders = places.holders(piece)
         self._having: set[NodeId] = set()

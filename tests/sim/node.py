@@ -14,7 +14,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.raft.messages import Envelope
 from consensus.replica.epochs import LEDGER_GROUP
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from gossip.record import ReplicaReport
 from mesh.errors import FencedError
 from mesh.names import NodeId
@@ -57,7 +57,7 @@ class Node:
         self._world, self._host, self._names = world, host, dict(names)
         self._me = node_id(host.name)
         self._rpc = Rpc(world, host)
-        self._pulse = Pulse()
+        self._pulse = ChangeSignal()
         self.agreeing = Agreeing(world, host, self._rpc, oracle, names, self._changed, founder=founder)
         boot = self.agreeing.boot
         self.gossip = self.gossiping(world, host, self._rpc, names, boot.counter, boot.nonce, oracle.said)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from consensus.ledger.ledger_entries import Done, Entry, Refused
-from consensus.proposals.forwarding import Detours
+from consensus.proposals.forwarding import RelaySelector
 from consensus.proposals.messages import (
     Answer,
     NotTaken,
@@ -59,7 +59,7 @@ class Proposing:
         self._me = node_id(host.name)
         rng = random.Random(f"{world.options.seed}:proposer:{seat.life}")
         self.proposer = Proposer(rng, waiting_max=world.options.constants.waiting_max)
-        self._detours = Detours(
+        self._detours = RelaySelector(
             seat.group,
             sources=seat.helpers,
             answers=lambda other: seat.is_linked(names[other]),

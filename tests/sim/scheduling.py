@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from gossip.record import ReplicaReport
 from mesh.errors import FreecloudError
 from mesh.machine import BEAT_S
-from scheduler.agent.lease import Entitlement
+from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, assigned_to, belongs, decide
 from scheduler.agent.replica_plan import is_exclusive, plan_of
 from scheduler.agent.runner import BARRIER_S_MAX
@@ -24,7 +24,7 @@ from scheduler.leader import AGAIN_S, CHECK_S_MAX, PROPOSE_S
 from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
-from scheduler.planning.planner import Reign
+from scheduler.planning.planner import TermPlanner
 from scheduler.runtimes.messages import ReplicaPlan
 from tests.sim.agreeing import Agreeing
 from tests.sim.checkers.instances import Instances
@@ -59,16 +59,16 @@ class Scheduling:
         instances: Instances,
         propose: Callable[[Entry, float, Callable[[Answer], None]], None],
         read: Callable[[float, Callable[[Answer], None]], None],
-        pulse: Pulse,
+        pulse: ChangeSignal,
     ) -> None:
         self._world, self._host, self._agreeing, self._gossip = world, host, agreeing, gossip
         self._instances, self._propose, self._read = instances, propose, read
         self._me = node_id(host.name)
         self._rng = random.Random(f"{world.options.seed}:apps:{agreeing.life}")
-        self._reign = Reign()
+        self._reign = TermPlanner()
         self._waking = Waking(pulse)
         self._busy = False
-        self._entitlement = Entitlement()
+        self._entitlement = ExclusiveLease()
         self._tick_at = 0.0
         self._replicas: dict[str, Replica] = {}
         self._refused: dict[str, int] = {}

@@ -15,7 +15,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from math import inf
 
-from consensus.fsm.part_copies import FOREIGN
+from consensus.fsm.state_transfer import FOREIGN
 from consensus.groups.state import GroupState
 from consensus.ledger.boot import fenced_error
 from consensus.ledger.ledger_state import LedgerState
@@ -27,7 +27,7 @@ from consensus.raft.messages import RAFT, EntryKind, Envelope
 from consensus.raft.outputs import Outgoing, ReadReady, Refusal
 from consensus.replica.epochs import LEDGER_GROUP, epoch_number, epoch_of
 from consensus.replica.group import Group
-from consensus.replica.group_effects import Fenced, GroupOutput, SaveSnapshot, Settled
+from consensus.replica.group_effects import Fenced, GroupOutput, ProposalOutcome, SaveSnapshot
 from consensus.replica.host import ROUND_TRIP_EVERY_S, ROUND_TRIP_S_MAX
 from consensus.replica.pull import Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from mesh.errors import DiskError, FreecloudError, UnavailableError
@@ -319,7 +319,7 @@ class Seated(ABC):
                 done(isinstance(read, ReadReady))
         return output
 
-    def _settle(self, ends: Sequence[Settled]) -> None:
+    def _settle(self, ends: Sequence[ProposalOutcome]) -> None:
         for settled in ends:
             settle = self._proposals.pop(settled.token, None)
             if settle is not None:
@@ -449,7 +449,7 @@ class Seated(ABC):
         else:
             self._world.later(self._host, 0.0, self._shed)
 
-    # --- the file of a part, as `consensus.fsm.part_copies` brings it ----------------------------------------------
+    # --- the file of a part, as `consensus.fsm.state_transfer` brings it ----------------------------------------------
 
     def _look_for_copy(self) -> None:
         if self._lacking() is not None and not self._is_fetching:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 
 
 class Waking:
-    """What `Pulse.reader` is to a loop of the daemon, for one that is called now and then."""
+    """What `ChangeSignal.reader` is to a loop of the daemon, for one that is called now and then."""
 
-    def __init__(self, pulse: Pulse) -> None:
+    def __init__(self, pulse: ChangeSignal) -> None:
         self._pulse = pulse
         self._seen = -1
         self._until = 0.0

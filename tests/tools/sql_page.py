@@ -13,7 +13,7 @@ from query.functions import all as functions
 from query.resolution.tables import table
 from query.resolution.types import all_types
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
 
 REFUSED = "0A000"
@@ -133,7 +133,7 @@ def abilities() -> str:
 async def _statements() -> tuple[list[str], list[str]]:
     does, refuses = [], []
     with tempfile.TemporaryDirectory() as folder:
-        session = await Sessions(Alone(Path(folder))).begin("freecloud", "freecloud", {})
+        session = await Sessions(StandaloneStore(Path(folder))).begin("freecloud", "freecloud", {})
         for name, text in (line.split(" | ", 1) for line in STATEMENTS.splitlines()):
             try:
                 execution = await session.execute(await session.prepare(text, ()), ())

@@ -15,7 +15,7 @@ from consensus.fsm.sqlite_state import SqliteState
 from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context
 from query.store.entries import PART
-from query.store.filling import FIRST, Filling, Unfilled, whole
+from query.store.index_backfill import FIRST, IncompleteIndex, IndexBackfill, whole
 from query.store.tables import STORE_TABLES, StoreTables
 from query.types import Value
 
@@ -66,7 +66,7 @@ class StoreModel:
     def __init__(self) -> None:
         self._state: MemoryState | None = None
         self._tables: StoreTables | None = None
-        self._filled: tuple[Unfilled | None, int] = None, 0  # which index, and up to which row
+        self._filled: tuple[IncompleteIndex | None, int] = None, 0  # which index, and up to which row
 
     def run(self, payload: bytes, context: Context) -> Result:
         """See `consensus.fsm.parts.Part`; each entry is a batch of its own."""
@@ -79,7 +79,7 @@ class StoreModel:
         self._fill_some(self._tables.filling)
         return result
 
-    def _fill_some(self, filling: Filling) -> None:
+    def _fill_some(self, filling: IndexBackfill) -> None:
         """What `Upkeep` does, with so few rows at a time that other entries come in between."""
         assert self._state is not None
         known, after = self._filled

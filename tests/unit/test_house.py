@@ -30,7 +30,7 @@ MACHINES = (
     "consensus/groups/placement.py",
     "consensus/groups/sleeping.py",
     "consensus/groups/state.py",
-    "consensus/groups/steward.py",
+    "consensus/groups/reconciler.py",
     "consensus/layout/*.py",
     "consensus/ledger/ledger_*.py",
     "consensus/proposals/proposer.py",

@@ -6,7 +6,7 @@ from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import when
 from daemon.documents.ingress import FailedRequest, Ingress
-from scheduler.ingress.accounts import End, RequestRecord
+from scheduler.ingress.request_log import End, RequestRecord
 
 
 async def get_ingress(call: Call) -> Ingress:

@@ -30,7 +30,7 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.ingress.public_names import PublicNames
-from scheduler.ingress.routes import Asked
+from scheduler.ingress.routes import AppMatch
 from scheduler.manifest.manifest import APPS_LEVEL
 
 logger = logging.getLogger(__name__)
@@ -132,7 +132,7 @@ class Domains:
         """Give the ingress the current names. Return the facts that are events when they are new."""
         state, issued = self._ledger.state, self.certificates.issued()
         names, https_port = self._public_names(), self._settings.https_port
-        hosts = {name: Asked(app, b"", bool(https_port) and name in issued) for name, app in names.items()}
+        hosts = {name: AppMatch(app, b"", bool(https_port) and name in issued) for name, app in names.items()}
         suffixes = tuple(dict.fromkeys(filter(None, (self._settings.suffix, *wildcard_suffixes(state)))))
         own_host = gateway_hosts(state).get(self._me, "") if self._is_gateway else ""
         if self._is_gateway:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
@@ -30,7 +30,7 @@ class Check:
     schedule: str  # in JSON
 
 
-CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
 
 
 class BackupScheduler:

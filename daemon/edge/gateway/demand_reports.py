@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Caller, Method, Shape
 from mesh.versioned import Codec, Limits
@@ -37,7 +37,9 @@ class DemandCounted:
     pass
 
 
-REPORT_DEMAND = Method("gateway.demand", DemandReport, DemandCounted, DEMAND, Role.MEMBER, Lane.CONTROL, Shape.UNARY)
+REPORT_DEMAND = Method(
+    "gateway.demand", DemandReport, DemandCounted, DEMAND, Role.MEMBER, Priority.CONTROL, Shape.UNARY
+)
 
 
 def report_of(demands: Mapping[str, Demand]) -> DemandReport:

@@ -26,8 +26,15 @@ from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.public_names import PublicNames
-from scheduler.ingress.routes import AppRoute, Asked, RouteTable
-from scheduler.ingress.untrusted import AUTOSCALED, HOLD_S, OPEN_S, ForwardingServing, GatewayUpstreams, trusted_target
+from scheduler.ingress.routes import AppMatch, AppRoute, RouteTable
+from scheduler.ingress.untrusted import (
+    AUTOSCALED,
+    HOLD_S,
+    OPEN_S,
+    GatewayProxyRequest,
+    GatewayUpstreams,
+    trusted_target,
+)
 
 
 class UntrustedGateway:
@@ -61,7 +68,7 @@ class UntrustedGateway:
             gateway=GatewayEndpoints(
                 peers, is_behind_edge=is_behind_edge(config, addresses), before_join=self._await_member
             ).handle,
-            serving=ForwardingServing,
+            serving=GatewayProxyRequest,
         )
         refusals.ask_http(self._ingress.http_statistics)
 
@@ -125,4 +132,4 @@ class UntrustedGateway:
         autoscaled = self._apps.orders.autoscaled if self._apps.orders else ()
         routes |= {name: replace(routes[name], scaling=AUTOSCALED) for name in autoscaled if name in routes}
         self._ingress.set_routes(RouteTable(routes, routes, trusted))
-        self._ingress.set_names(PublicNames({host: Asked(app.name, b"") for app in public for host in app.domains}))
+        self._ingress.set_names(PublicNames({host: AppMatch(app.name, b"") for app in public for host in app.domains}))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from daemon.config.home import Home, KeptNames
 from daemon.edge.hosted import LIST_FILE
 from daemon.edge.hosted.variables import decode_members
-from daemon.edge.untrusted.sponsoring import STARTED_WITH, AskStartedWith, StartedWith
+from daemon.edge.untrusted.peers import STARTED_WITH, AskStartedWith, StartedWith
 from daemon.local.ready import say
 from mesh.rpc.server import Caller, RpcServer
 

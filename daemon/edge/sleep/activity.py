@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
@@ -29,5 +29,12 @@ class AwaitActivity:
 
 
 AWAIT_ACTIVITY = Method(
-    "sleep.await-activity", AwaitActivity, Activity, ACTIVITY, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True
+    "sleep.await-activity",
+    AwaitActivity,
+    Activity,
+    ACTIVITY,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    Shape.UNARY,
+    for_guests=True,
 )

@@ -7,7 +7,7 @@ from math import inf
 
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.edge.sleep import WAKE_LINE
 from daemon.edge.sleep.activity import AWAIT_ACTIVITY, HOLD_S, Activity, AwaitActivity
 from daemon.edge.sleep.idleness import Idleness, Usage
@@ -36,7 +36,7 @@ class IdleWatch:
         self._usage = usage
         self._is_replaced = is_replaced
         self._idleness = Idleness(trio.current_time())
-        self._changes = Pulse()
+        self._changes = ChangeSignal()
         server.register(AWAIT_ACTIVITY, self._answer)
 
     @property

@@ -13,7 +13,7 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import Entry, MarkOut
 from consensus.ledger.ledger_sleep import NEVER_SLEPT, SLEEP_LEVEL, Phase, SleepRecord, for_sleep
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews
 from daemon.config.limits import NodeLimits
@@ -66,7 +66,7 @@ class SleepService:
         views: MemberViews,
         apps: RemoteApps,
         limits: NodeLimits,
-        pulse: Pulse,
+        pulse: ChangeSignal,
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger

@@ -7,7 +7,7 @@ from math import inf
 
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.edge.untrusted.order_sender import OrderSender
 from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Pace, Report, check_report
 from mesh.backoff import Backoff
@@ -56,7 +56,7 @@ class Follower:
         self._warn = warn
         self._warned: set[str] = set()
         self._pace = Pace(REPORTS_BURST, REPORT_EVERY_S)
-        self._changes = Pulse()
+        self._changes = ChangeSignal()
         self._check_orders = trio.Event()
         self._attempt = trio.CancelScope()
         self._life = trio.CancelScope()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.shutdown import SHUTDOWN_S, Leaving
 from daemon.config.config import Config
 from daemon.config.home import Home
@@ -22,8 +22,8 @@ from daemon.edge.untrusted.orders import FETCH_BUNDLE, OFFER_ORDERS, Orders
 from daemon.edge.untrusted.own_report import OwnReport
 from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
 from daemon.local.confinement import Confinement, find_confinement
-from daemon.sql.guest_tunnel import GuestTunnel
 from daemon.sql.replica_secrets import replica_variables
+from daemon.sql.untrusted_tunnel import GuestTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -34,9 +34,9 @@ from scheduler.app_exec import AppExec
 from scheduler.app_logs import AppLogs
 from scheduler.bundles.bundles import KEPT_S_MIN, BundleStore
 from scheduler.bundles.transfer import BundleFetcher
-from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.routes import Target
+from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.manifest.manifest import DATABASE
 from scheduler.planning.model import is_first_start
 from scheduler.runtimes.process import ProcessRuntime
@@ -64,7 +64,7 @@ class LocalApps:
         name: str,
         note: Callable[[str, str], None],
     ) -> None:
-        self.changes = Pulse()
+        self.changes = ChangeSignal()
         """Beats when the orders or the health of a replica change."""
         self.local = LocalReplicas(self._local_port)
         self.confinement: Confinement | None = None

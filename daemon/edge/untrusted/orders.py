@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import field
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
@@ -81,16 +81,18 @@ OFFER_ORDERS = Method(
     OrdersVersion,
     DELIVERY,
     Role.TRUSTED,
-    Lane.CONTROL,
+    Priority.CONTROL,
     Shape.UNARY,
     for_guests=True,
 )
 """The response is the version that the untrusted node has afterwards."""
 
 FETCH_ORDERS = Method(
-    "untrusted.fetch-orders", OrdersVersion, OrdersPiece, DELIVERY, Role.MEMBER, Lane.BULK, Shape.STREAM
+    "untrusted.fetch-orders", OrdersVersion, OrdersPiece, DELIVERY, Role.MEMBER, Priority.BULK, Shape.STREAM
 )
 """Answered once for each offer, and only to the node that it was made to."""
 
-FETCH_BUNDLE = Method("untrusted.fetch-bundle", FetchBundle, BundlePiece, BUNDLES, Role.MEMBER, Lane.BULK, Shape.STREAM)
+FETCH_BUNDLE = Method(
+    "untrusted.fetch-bundle", FetchBundle, BundlePiece, BUNDLES, Role.MEMBER, Priority.BULK, Shape.STREAM
+)
 """Answered only for the source of a replica that is assigned to the caller."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.own_record import DISK_STEP_BYTES, load_to_tell
 from daemon.edge.untrusted.orders import OrdersVersion
 from daemon.edge.untrusted.reports import HOLD_S, REPLICAS_MAX, AwaitReport, Presence, Report
@@ -20,7 +20,7 @@ from gossip.record import ReplicaReport
 from mesh.rpc.server import Caller
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.runtimes.capacity import node_capacity, node_quota
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 
 SERIAL_BYTES = 8
 
@@ -43,7 +43,7 @@ class OwnReport:
         sandbox: str,
         *,
         takes_apps: bool,
-        changes: Pulse,
+        changes: ChangeSignal,
         orders: Callable[[], OrdersVersion],
         replicas: Callable[[], tuple[ReplicaReport, ...]],
     ) -> None:
@@ -83,7 +83,7 @@ class OwnReport:
 
     async def _find_programs(self) -> None:
         if (fingerprint := path_fingerprint()) != self._path_seen:
-            rung = Rung(self._sandbox.partition(",")[0])
+            rung = SandboxLevel(self._sandbox.partition(",")[0])
             self._programs = await trio.to_thread.run_sync(visible_programs, rung, self._home)
             self._path_seen = fingerprint
 

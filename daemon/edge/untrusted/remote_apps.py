@@ -13,7 +13,7 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_sleep import NEVER_SLEPT, LastReport
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.views import MemberViews
 from daemon.edge.untrusted.following import Follower
 from daemon.edge.untrusted.order_contents import permitted_replicas
@@ -55,7 +55,7 @@ class RemoteApps:
         views: MemberViews,
         bundles: BundleExchange,
         secrets: SealedSecrets,
-        pulse: Pulse,
+        pulse: ChangeSignal,
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger

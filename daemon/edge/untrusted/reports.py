@@ -18,7 +18,7 @@ from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
@@ -82,7 +82,7 @@ class AwaitReport:
 
 
 AWAIT_REPORT = Method(
-    "untrusted.await-report", AwaitReport, Report, REPORTS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, for_guests=True
+    "untrusted.await-report", AwaitReport, Report, REPORTS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
 )
 """Answered by the untrusted node, and by a trusted node that gets its reports first-hand."""
 

@@ -30,7 +30,7 @@ from scheduler.providers.remote_entries import entry_of
 from storage.chunks.chunks import name_of
 from storage.maintenance.remote_copies import RemoteCopies
 from storage.objects.service import Files
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 
 REPORT_S = 5.0
 REPORT_EVERY_S = 30.0
@@ -44,7 +44,13 @@ class _Kept:
     """A remote whose credential this node keeps. It is replaced when the credential or the keepers change."""
 
     def __init__(
-        self, core: NodeCore, files: Files, groups: Groups, copies: Copies, record: RemoteRecord, entry: VaultEntry
+        self,
+        core: NodeCore,
+        files: Files,
+        groups: Groups,
+        copies: ChunkReplicator,
+        record: RemoteRecord,
+        entry: VaultEntry,
     ) -> None:
         self.identity = _identity(record, entry)
         job = {"job": "remote", "kind": record.kind, "settings": record.settings, "prefix": record.prefix}
@@ -89,7 +95,7 @@ class _Kept:
 
 
 class Manager:
-    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: Copies) -> None:
+    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
         self._core = core
         self._files = files
         self._groups = groups

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from daemon.cluster.core import NodeCore
     from daemon.files.remotes.manager import Manager
     from storage.objects.service import Files
-    from storage.replication.replicator import Copies
+    from storage.replication.replicator import ChunkReplicator
 
 RECORD = "storage:remotes"
 """The secret that lists all remotes. Its colon keeps it from apps and from the API for secrets."""
@@ -41,14 +41,23 @@ class RemoteAnswer:
     content: bytes  # a chunk, or a `RemoteProgress` in JSON
 
 
-REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
 FETCH = Method(
-    "remotes.fetch", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Lane.BULK, Shape.UNARY, answers_at_length=True
+    "remotes.fetch",
+    RemoteRequest,
+    RemoteAnswer,
+    REMOTES,
+    Role.TRUSTED,
+    Priority.BULK,
+    Shape.UNARY,
+    answers_at_length=True,
 )
 
 
 class RemoteService:
-    def __init__(self, core: NodeCore, files: Files, groups: Groups, server: RpcServer, copies: Copies) -> None:
+    def __init__(
+        self, core: NodeCore, files: Files, groups: Groups, server: RpcServer, copies: ChunkReplicator
+    ) -> None:
         self._core = core
         self._files = files
         self._groups = groups

@@ -11,10 +11,10 @@ from daemon.cluster.core import NodeCore
 from mesh.errors import FreecloudError
 from storage.index.index_entries import WITHIN, StoredObject
 from storage.index.index_rules import PART
-from storage.objects.bloom import NeededNames, pages_of
+from storage.objects.bloom import ReferencedChunks, pages_of
 from storage.objects.service import Files
 from storage.replication.capacity import MIB
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 
 BARRIER_S = 10.0
@@ -25,7 +25,7 @@ NAMES_PER_TURN = 512
 class MeshSource:
     """A `storage.maintenance.remote_copies.Source`."""
 
-    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: Copies) -> None:
+    def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
         self._core = core
         self._files = files
         self._groups = groups
@@ -56,7 +56,7 @@ class MeshSource:
                     except FreecloudError:
                         yield None
 
-    async def needed(self) -> NeededNames:
+    async def needed(self) -> ReferencedChunks:
         await self._core.ledger.read_barrier(deadline=trio.current_time() + BARRIER_S)
         return await self._files.needed_chunks()
 

@@ -15,7 +15,7 @@ from daemon.monitoring.export.service import Exports
 from daemon.web.failures import NAMES_FILES
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.tracing.sampling import Sampler
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.objects.service import Files
 from storage.objects.versions import Versions
 from storage.s3.app import SCOPE_ERROR, SCOPE_OPERATION, S3App
@@ -28,7 +28,7 @@ class S3Port:
     """The ASGI application of the port."""
 
     def __init__(
-        self, core: NodeCore, cdn: Cdn, chunks: Shelf, exports: Exports, files: Files, versions: Versions
+        self, core: NodeCore, cdn: Cdn, chunks: LazyChunkStore, exports: Exports, files: Files, versions: Versions
     ) -> None:
         self._core = core
         self._chunks = chunks

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from daemon.files.cdn.service import Cdn
     from daemon.monitoring.export.service import Exports
     from mesh.http.server import HttpServer
-    from storage.chunks.lazy_store import Shelf
+    from storage.chunks.lazy_store import LazyChunkStore
     from storage.objects.service import Files
     from storage.objects.versions import Versions
 
@@ -33,7 +33,7 @@ OpenSecrets = Callable[[tuple[str, ...]], Awaitable[Mapping[str, str]]]
 
 class S3Service:
     def __init__(
-        self, core: NodeCore, cdn: Cdn, chunks: Shelf, exports: Exports, files: Files, versions: Versions
+        self, core: NodeCore, cdn: Cdn, chunks: LazyChunkStore, exports: Exports, files: Files, versions: Versions
     ) -> None:
         self._core = core
         self._cdn = cdn

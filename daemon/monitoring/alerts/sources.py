@@ -10,15 +10,15 @@ from daemon.sql.shards.service import Shards
 from mesh.dataclass import dataclass
 from scheduler.agent.runner import Runner
 from scheduler.ingress.ingress import Ingress
-from storage.maintenance.audit import Census
-from storage.maintenance.backlog import Debts
+from storage.maintenance.audit import ReplicaAudit
+from storage.maintenance.backlog import RepairBacklog
 from storage.objects.service import Files
 
 
 @dataclass(frozen=True, slots=True)
 class AlertSources:
-    census: Census
-    debts: Debts
+    census: ReplicaAudit
+    debts: RepairBacklog
     files: Files
     ingress: Ingress
     own_record: OwnRecord

@@ -28,7 +28,7 @@ from daemon.cluster.known_levels import KnownLevels
 from mesh.names import NodeId
 
 
-class LedgerStory:
+class LedgerEvents:
     """Makes the copy of the ledger that tells.
 
     Args:

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from mesh.dataclass import dataclass
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Caller, Method, RpcServer, Shape
 from mesh.versioned import Codec, Limits
@@ -40,7 +40,7 @@ class NodeReport:
     rows: str  # a JSON array of documents
 
 
-REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
 
 
 class Exports:

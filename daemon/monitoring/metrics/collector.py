@@ -24,8 +24,8 @@ from scheduler.ingress.traffic import STATUS_CLASSES
 from scheduler.runtimes.capacity import node_quota
 from scheduler.runtimes.runtime import RunFacts
 from scheduler.runtimes.usage import read_usage
-from storage.chunks.lazy_store import Shelf
-from storage.maintenance.backlog import Debts
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.backlog import RepairBacklog
 from storage.objects.service import Files
 
 USAGE_EVERY_S = 0.4
@@ -66,8 +66,8 @@ class Collector:
         ingress: Ingress,
         database: Database,
         files: Files,
-        debts: Debts,
-        chunks: Shelf,
+        debts: RepairBacklog,
+        chunks: LazyChunkStore,
     ) -> None:
         self._home = home
         self._ledger = ledger

@@ -13,7 +13,7 @@ from gossip.record import ReplicaHealth
 from scheduler.agent.runner import Runner
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.traffic import STATUS_CLASSES
-from storage.maintenance.audit import Census
+from storage.maintenance.audit import ReplicaAudit
 
 PREFIX = "freecloud_"
 
@@ -67,7 +67,7 @@ ReadSample = Callable[[], Awaitable[tuple[str, Values, Histograms]]]
 
 
 async def read_sample(
-    core: NodeCore, census: Census, database: Database, ingress: Ingress, metrics: Recorder, runner: Runner
+    core: NodeCore, census: ReplicaAudit, database: Database, ingress: Ingress, metrics: Recorder, runner: Runner
 ) -> tuple[str, Values, Histograms]:
     """Return this node's name and the current values of its metrics."""
     values = {**await metrics.source.sample(), **dict(_read_statistics(core, census, database, ingress, runner))}
@@ -81,7 +81,7 @@ async def read_sample(
 
 
 def _read_statistics(
-    core: NodeCore, census: Census, database: Database, ingress: Ingress, runner: Runner
+    core: NodeCore, census: ReplicaAudit, database: Database, ingress: Ingress, runner: Runner
 ) -> Iterator[tuple[Key, float]]:
     """Yield the figures that are exported without being kept in the history."""
     ledger, traffic = core.ledger, ingress.statistics()

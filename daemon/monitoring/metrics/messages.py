@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesh.dataclass import dataclass
 from mesh.errors import UsageError
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import Method, Shape
 from mesh.versioned import Codec, Limits
@@ -40,8 +40,8 @@ class Columns:
     columns: tuple[tuple[tuple[str, str, str, str], bytes], ...]  # a key, and a little-endian double or NaN per step
 
 
-READ_HISTORY = Method("metrics.history", Selection, Columns, METRICS, Role.TRUSTED, Lane.BULK, Shape.STREAM)
-READ_CURRENT = Method("metrics.current", Selection, Columns, METRICS, Role.TRUSTED, Lane.CONTROL, Shape.STREAM)
+READ_HISTORY = Method("metrics.history", Selection, Columns, METRICS, Role.TRUSTED, Priority.BULK, Shape.STREAM)
+READ_CURRENT = Method("metrics.current", Selection, Columns, METRICS, Role.TRUSTED, Priority.CONTROL, Shape.STREAM)
 
 
 class TooManySeries(UsageError):

@@ -13,14 +13,14 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, OutcomeUnknown, ProtocolError, UnreachableError
-from mesh.link.methods import Caller, Method, Shape
-from mesh.link.priorities import Lane
-from mesh.loop.future import Waiting
+from mesh.link.methods import Caller, CallType, Method
+from mesh.link.priorities import Priority
+from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import RpcServer
 from mesh.versioned import Codec
-from query.channel.line import Line
+from query.channel.endpoint import NodeChannel
 from query.channel.messages import INSTANCE_PREFIX, AskHolder, Failure, HolderAnswer, failure_of
 
 CALLS_MAX = 1024
@@ -37,8 +37,8 @@ class Carried:
     message: bytes
 
 
-READ = Method("shards.read", Carried, Carried, SHARDS, Role.TRUSTED, Lane.BULK, Shape.UNARY)
-POLL = Method("shards.poll", Carried, Carried, SHARDS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+READ = Method("shards.read", Carried, Carried, SHARDS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+POLL = Method("shards.poll", Carried, Carried, SHARDS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class ShardCalls:
@@ -47,7 +47,7 @@ class ShardCalls:
     def __init__(self, me: NodeId, folder: Path, key: bytes, peers: Peers, server: RpcServer) -> None:
         self.me, self.folder, self.key, self._peers = me, folder, key, peers
         self._numbers = count(1)
-        self._waiting: dict[int, Waiting[HolderAnswer | Failure | None]] = {}
+        self._waiting: dict[int, OneShotFuture[HolderAnswer | Failure | None]] = {}
         self._send: Callable[[AskHolder], None] | None = None
         self._started = trio.Event()
         self._under_way = 0
@@ -67,7 +67,7 @@ class ShardCalls:
 
         return HOLDER.decode(await self._call(holder, HOLDER.encode(request), deadline, isinstance(request, Poll)))
 
-    async def run(self, line: Line, prepare: Callable[[], bool]) -> None:
+    async def run(self, line: NodeChannel, prepare: Callable[[], bool]) -> None:
         """Serve one SQL process until it hangs up.
 
         Args:
@@ -98,7 +98,7 @@ class ShardCalls:
             while self._waiting:
                 self._waiting.popitem()[1].give(None)
 
-    async def _relay(self, line: Line, call: AskHolder) -> None:
+    async def _relay(self, line: NodeChannel, call: AskHolder) -> None:
         deadline = trio.current_time() + min(call.seconds, CALL_S_MAX)
         try:
             line.say(HolderAnswer(call.number, await self._call(call.holder, call.request, deadline, call.is_poll)))
@@ -147,7 +147,7 @@ class ShardCalls:
             self.wanted.set()
             await self._started.wait()
         number = next(self._numbers)
-        waiting = self._waiting[number] = Waiting[HolderAnswer | Failure | None]()
+        waiting = self._waiting[number] = OneShotFuture[HolderAnswer | Failure | None]()
         try:
             self._send(AskHolder(number, deadline - trio.current_time(), holder, request, is_poll))
             return await waiting.wait()

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, TypeVar
 import apsw
 import trio
 
-from consensus.fsm.sealed_sqlite import told
+from consensus.fsm.encrypted_sqlite import told
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.ledger.leader_duties import Sight
+from consensus.ledger.leader_duties import GossipStatus
 from consensus.ledger.records import Member, MemberStatus
 from daemon.base.clock import wall_ms
 from daemon.sql.shards.calls import ShardCalls
@@ -76,7 +76,7 @@ class Cluster:
             offer, out = state.layout.offers.get(node), state.outs.get(node)
             seen = None if node == self._core.identity.node_id else sights.get(node)
             absent_s = None
-            if seen is not None and seen.sight in (Sight.DOWN, Sight.LEFT, Sight.AWAY):
+            if seen is not None and seen.sight in (GossipStatus.DOWN, GossipStatus.LEFT, GossipStatus.AWAY):
                 absent_s = max(0.0, now - seen.since, (wall_ms() - out.since_ms) / 1000 if out else 0.0)
             nodes[node] = Candidate(
                 node,
@@ -87,7 +87,7 @@ class Cluster:
                 takes=offer is None or offer.takes,
                 is_draining=member.status is MemberStatus.DRAINING,
                 absent_s=absent_s,
-                is_restarting=seen is not None and seen.sight is Sight.AWAY,
+                is_restarting=seen is not None and seen.sight is GossipStatus.AWAY,
                 boot=member.boot.nonce,
             )
         return nodes

@@ -12,7 +12,7 @@ import trio
 
 from mesh.errors import FreecloudError
 from query.access import NEWEST_S, Access
-from query.execution.holders import Holder
+from query.execution.concurrency.holders import Holder
 from query.locking.advisory.messages import FAILED, Reply
 from query.store.entries import SQL
 from query.store.lock_leases import SetLeases

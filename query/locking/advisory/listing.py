@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from itertools import count
 from weakref import WeakKeyDictionary
 
-from query.execution.holders import Holder, Permit
-from query.execution.locks import RowLocks
+from query.execution.concurrency.holders import CachedInsertLock, Holder
+from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.leases import Client
 from query.locking.advisory.manager import Manager, Request
 from query.locking.advisory.messages import Listed
@@ -34,7 +34,7 @@ class Listing:
                 yield Listed(pid, 0, False, owner.request.lock)
         names = {holder: name for name, holder in asker.holders.items()}
         for holder in self._locks.all_holders().union(remote, names):
-            if isinstance(holder, Permit):
+            if isinstance(holder, CachedInsertLock):
                 continue
             name = names.get(holder, 0)
             pid = 0 if name else self._pid(sessions.get(holder, holder))

@@ -10,7 +10,7 @@ Source: PostgreSQL 15, section 13.3.5, "Advisory Locks".
 from __future__ import annotations
 
 from query.access import Access
-from query.execution.holders import Holder
+from query.execution.concurrency.holders import Holder
 from query.locking.advisory.leases import Client, Leases
 from query.locking.advisory.messages import BUSY, DEADLOCK, FULL, Acquire, Lock, Release, Reply
 

@@ -7,10 +7,10 @@ from contextlib import contextmanager
 from itertools import count
 from typing import TYPE_CHECKING
 
-from mesh.loop.future import Waiting
+from mesh.loop.future import OneShotFuture
 from query.access import Access
-from query.execution.holders import Holder
-from query.execution.locks import RowLocks
+from query.execution.concurrency.holders import Holder
+from query.execution.concurrency.locks import RowLocks
 from query.locking.advisory.leases import Client
 from query.locking.advisory.listing import Listing
 from query.locking.advisory.manager import Manager
@@ -46,7 +46,7 @@ class Link:
         """Those that hold a lock."""
         self.is_open = True
         self._numbers = count(1)
-        self._pending: dict[int, tuple[Waiting[Reply], list[Listed]]] = {}
+        self._pending: dict[int, tuple[OneShotFuture[Reply], list[Listed]]] = {}
 
     def say(self, message: ToManager) -> None:
         """Send a message, unless the link has ended."""
@@ -54,9 +54,9 @@ class Link:
             self._say(message)
 
     @contextmanager
-    def request(self, make: Callable[[int], ToManager]) -> Iterator[Waiting[Reply]]:
+    def request(self, make: Callable[[int], ToManager]) -> Iterator[OneShotFuture[Reply]]:
         """Send the request that `make` builds from a number, and yield its future reply."""
-        number, reply = next(self._numbers), Waiting[Reply]()
+        number, reply = next(self._numbers), OneShotFuture[Reply]()
         self._pending[number] = reply, []
         try:
             self.say(make(number))

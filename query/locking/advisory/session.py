@@ -17,9 +17,9 @@ from mesh.errors import UnavailableError
 from query.access import see_newest
 from query.backend import Notice
 from query.errors import SqlError
-from query.execution.holders import Holder
-from query.execution.locks import deadlock
-from query.execution.replay import MustWait
+from query.execution.concurrency.holders import Holder
+from query.execution.concurrency.locks import deadlock
+from query.execution.reading.replay import MustWait
 from query.execution.runner import NeedsThread
 from query.locking.advisory.messages import (
     BATCH,
@@ -41,7 +41,7 @@ from query.locking.advisory.node import AdvisoryNode, Link
 from query.store.lock_leases import ADVISORY_LEVEL, IS_VALID
 
 if TYPE_CHECKING:
-    from query.execution.tools import Tools
+    from query.execution.resources import SessionResources
     from query.execution.transaction import Transaction
 
 T = TypeVar("T")
@@ -76,7 +76,7 @@ class SessionLocks:
     """
 
     def __init__(
-        self, tools: Tools, number: int, end: Callable[[SqlError], None], warn: Callable[[Notice], None]
+        self, tools: SessionResources, number: int, end: Callable[[SqlError], None], warn: Callable[[Notice], None]
     ) -> None:
         self._tools, self.number, self._end, self._warn = tools, number, end, warn
         self._node = AdvisoryNode.of(tools.locks, tools.access)
@@ -177,7 +177,7 @@ class SessionLocks:
     def join(self, holder: Holder) -> None:
         """Make a transaction the session's current one."""
         holder.session = self
-        if self._link is not None and self._tools.locks.keeper is None:  # else `KeeperElsewhere.name_of` does it
+        if self._link is not None and self._tools.locks.keeper is None:  # else `LockClient.name_of` does it
             self._link.say(InSession(self.number, self._link.name_of(holder)))
 
     def merge(self, kept: int) -> None:

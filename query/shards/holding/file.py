@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import apsw
 
-from consensus.fsm import sealed_sqlite
+from consensus.fsm import encrypted_sqlite
 from consensus.log.disk import NoSpace, RealDisk, disk_failure
 from mesh.errors import DamagedError, DiskError, ProtocolError, UnavailableError
 from query.shards.holding import file_sql
@@ -120,7 +120,7 @@ class ShardFile:
             path = self._path
         if path is None:
             raise CopyUnusable("it has no copy of any shard")
-        uri = f"file:{quote(str(path))}?mode=ro&vfs={sealed_sqlite.SEALING_VFS}&cipher={sealed_sqlite.CIPHER}"
+        uri = f"file:{quote(str(path))}?mode=ro&vfs={encrypted_sqlite.SEALING_VFS}&cipher={encrypted_sqlite.CIPHER}"
         try:
             connection.execute(f"ATTACH ? AS {ATTACHED} KEY ?", (uri, f"x'{self._key.hex()}'"), can_cache=False)
         except (*_DAMAGE, apsw.CantOpenError) as error:
@@ -143,7 +143,7 @@ class ShardFile:
     def _verify(self, path: Path) -> None:
         with self._reading() as (connection, _):
             if (found := connection.pragma("quick_check", 1)) != "ok":
-                raise sealed_sqlite.damaged(str(path), str(found))
+                raise encrypted_sqlite.damaged(str(path), str(found))
 
     def sizes(self, table: HeldTable) -> list[tuple[int, int, int]]:
         with suppress(CopyUnusable), self._reading() as (connection, state):
@@ -173,14 +173,14 @@ class ShardFile:
                 try:
                     writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
                 finally:
-                    writer.set_busy_timeout(sealed_sqlite.PATIENCE_MS)
+                    writer.set_busy_timeout(encrypted_sqlite.PATIENCE_MS)
 
     def compact(self, state: CopyState) -> None:
         with self._write_lock, self._failures(self._path):
             if self._writer is None or self._free_bytes() < self.used_bytes():
                 return
             with self._next_file() as fresh:
-                sealed_sqlite.copy_into(self._writer, str(fresh), self._key)
+                encrypted_sqlite.copy_into(self._writer, str(fresh), self._key)
 
     def set_aside(self, state: CopyState) -> None:
         with self._write_lock, self._failures(None):
@@ -228,8 +228,8 @@ class ShardFile:
                 return
         connection.close()
 
-    def _connect(self, path: Path, cache_bytes: int = sealed_sqlite.CACHE_BYTES) -> apsw.Connection:
-        connection = sealed_sqlite.connect(str(path), self._key, cache_bytes=cache_bytes)
+    def _connect(self, path: Path, cache_bytes: int = encrypted_sqlite.CACHE_BYTES) -> apsw.Connection:
+        connection = encrypted_sqlite.connect(str(path), self._key, cache_bytes=cache_bytes)
         equal_values.provide(connection)
         return connection
 
@@ -278,7 +278,7 @@ class ShardFile:
             fresh.chmod(0o600)
             with closing(self._connect(fresh)) as connection:
                 connection.pragma("journal_mode", "wal")
-            sealed_sqlite.sync(str(fresh))
+            encrypted_sqlite.sync(str(fresh))
             fresh.rename(path)
         finally:
             _remove(fresh)
@@ -343,7 +343,7 @@ class ShardFile:
                         self._discard(path, error)
                 raise DamagedError(f"the shard file in {self._folder} is damaged", why=str(error)) from error
         except apsw.Error as error:
-            failure = sealed_sqlite.failure(error, name)
+            failure = encrypted_sqlite.failure(error, name)
             if failure is error:
                 raise
             raise (DiskError(failure.what, why=failure.why) if isinstance(failure, DiskError) else failure) from error

@@ -1,4 +1,4 @@
-"""Holders in the process of a store without a mesh (`query.store.alone`), and a simple leader for them.
+"""Holders in the process of a store without a mesh (`query.store.standalone`), and a simple leader for them.
 
 The holders are the real ones, each with its own file. Only the transport and the placement are simplified.
 """

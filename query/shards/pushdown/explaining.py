@@ -14,7 +14,7 @@ from query.bound.bound_parts import relations_of, within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import RANGE, ShardedTable
 from query.context.settings import Settings
-from query.emit.queries import Written
+from query.emit.queries import EmittedQuery
 from query.errors import SqlError
 from query.shards.keys import named_shard, shards_of
 from query.shards.pushdown.describing import ITEMS_MAX, Describer, abridged
@@ -47,7 +47,7 @@ class Access:
 
     title: str
     details: Details
-    fragment: Written | None = None  # of a pushed-down query, over the buffer
+    fragment: EmittedQuery | None = None  # of a pushed-down query, over the buffer
 
 
 class Explainer:

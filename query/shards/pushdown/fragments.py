@@ -17,7 +17,7 @@ from query.bound.bound import Aggregated, BoundQuery, BoundSource, ColumnOf, Com
 from query.bound.bound_parts import within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import CATALOG, Column, Index, Table
-from query.emit.queries import Emitter, Written, write_query
+from query.emit.queries import EmittedQuery, Emitter, write_query
 from query.functions.library import Aggregate
 from query.shards.pushdown.partial_aggregates import EXTREMES, Extreme
 
@@ -71,9 +71,9 @@ class Fragment:
         used = {each.column for each in within(query, ColumnOf) if each.source == scan.source and each.column > 0}
         self.columns = tuple(sorted(used))
         catalog = Catalog({each.oid: (1, each) for each in definitions}, 1)
-        self.written: Written = write_query(PartEmitter(catalog, FRAGMENT_ROWS), query)
+        self.written: EmittedQuery = write_query(PartEmitter(catalog, FRAGMENT_ROWS), query)
 
-    def over(self, rows: str) -> Written:
+    def over(self, rows: str) -> EmittedQuery:
         """Return the fragment over a SELECT with `_id`, `_stamp` and the fragment's columns."""
         return replace(self.written, text=f"WITH {FRAGMENT_ROWS} AS NOT MATERIALIZED ({rows}) {self.written.text}")
 

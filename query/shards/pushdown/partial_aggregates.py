@@ -10,7 +10,7 @@ from typing import Any
 import msgpack
 
 from query import types
-from query.bind.blanks import is_whole
+from query.bind.char_padding import is_whole
 from query.bound.bound import Aggregated, Apply, Bound, Choice, ColumnOf, Constant, FirstKnown, Relabel, Windowed
 from query.bound.bound_parts import rewritten, within
 from query.resolution.types import type_of

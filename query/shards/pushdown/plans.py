@@ -10,8 +10,8 @@ from query.bound.bound import Bound, BoundQuery, BoundSelect, BoundValues, Const
 from query.bound.bound_parts import within
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
-from query.emit.functions import Needed, sql_name
-from query.emit.queries import Emitter, Written, write_query
+from query.emit.functions import RequiredFunction, sql_name
+from query.emit.queries import EmittedQuery, Emitter, write_query
 from query.errors import SqlError
 from query.functions.library import Rows
 from query.prepared import Row
@@ -32,11 +32,11 @@ class Pushdown:
     fragment: Fragment
     encoded: bytes
     sent: frozenset[int]  # the parameters that the fragment uses
-    merge: Written
-    checks: tuple[Written, ...]
-    on_buffer: Written  # the whole query, for when the buffer has all rows that it can match
+    merge: EmittedQuery
+    checks: tuple[EmittedQuery, ...]
+    on_buffer: EmittedQuery  # the whole query, for when the buffer has all rows that it can match
     filters: tuple[Filter, ...]
-    values: Written | None  # one column: LIMIT and OFFSET of a top-k query, then the values of the filters
+    values: EmittedQuery | None  # one column: LIMIT and OFFSET of a top-k query, then the values of the filters
 
 
 def plan_pushdown(query: BoundQuery, catalog: Catalog, parameters: int) -> Pushdown:
@@ -67,16 +67,16 @@ def plan_pushdown(query: BoundQuery, catalog: Catalog, parameters: int) -> Pushd
     )
 
 
-def write_values(values: Sequence[Bound], catalog: Catalog) -> Written:
+def write_values(values: Sequence[Bound], catalog: Catalog) -> EmittedQuery:
     """Write a query that returns one row for each of these expressions."""
     rows = BoundValues(tuple((value,) for value in values))
     return write_query(Emitter(catalog), BoundQuery(rows, (Output("", values[0].type),)))
 
 
-def rows_function(width: int) -> Needed:
+def rows_function(width: int) -> RequiredFunction:
     """Return a table-valued function. Its argument is a function that returns the rows, as an `apsw.pyobject`."""
     columns = tuple(f"c{place}" for place in range(1, width + 1))
-    return Needed(sql_name(f"given rows {width}"), Rows(_given, columns), arity=1)
+    return RequiredFunction(sql_name(f"given rows {width}"), Rows(_given, columns), arity=1)
 
 
 def _given(rows: object) -> Iterable[Row]:
@@ -85,7 +85,7 @@ def _given(rows: object) -> Iterable[Row]:
     return found
 
 
-def _merge(query: BoundQuery, halves: Split, catalog: Catalog, parameters: int) -> Written:
+def _merge(query: BoundQuery, halves: Split, catalog: Catalog, parameters: int) -> EmittedQuery:
     function = rows_function(len(halves.fragment.outputs))
     rows = f"{function.name}(?{parameters + 1})"
     if halves.order_by:

@@ -16,13 +16,13 @@ import apsw
 import msgpack
 
 from mesh.dataclass import dataclass
-from query.context.settings import Moment
-from query.emit.queries import Written
+from query.context.settings import StatementContext
+from query.emit.queries import EmittedQuery
 from query.errors import SqlError
 from query.prepared import Row
 from query.shards.messages import Scope
 from query.shards.pushdown import results
-from query.shards.pushdown.asking import SILENT_S, Exchange, FragmentHolders
+from query.shards.pushdown.client import SILENT_S, Exchange, FragmentHolders
 from query.shards.pushdown.filters import conditions_of
 from query.shards.pushdown.messages import MARKS_MAX, FragmentDeclined, RunFragment, SessionValues
 from query.shards.pushdown.partial_aggregates import NotPushable
@@ -116,7 +116,7 @@ def _partial_results(
 ) -> list[bytes]:
     marks = marks_of(connection, snapshot.table, shards)
     is_momentary = any(getattr(each.does, "momentary", False) for each in plan.fragment.written.functions.values())
-    session = _session_values(connection.moment if is_momentary else Moment())
+    session = _session_values(connection.moment if is_momentary else StatementContext())
 
     def request(_holder: str, scope: Scope) -> RunFragment:
         wanted = set(scope.shards) if marks else ()
@@ -165,7 +165,7 @@ def _of_pulled_rows(
         return results.packed(cursor)
 
 
-def run(connection: Connection, written: Written, inputs: Sequence[Value]) -> apsw.Cursor:
+def run(connection: Connection, written: EmittedQuery, inputs: Sequence[Value]) -> apsw.Cursor:
     """Run a query that reads the buffer itself, so that neither the overlay nor a virtual table is prepared for it."""
     connection.provide(written.functions, written.system)
     return connection.sqlite.execute(written.text, tuple(inputs[: written.inputs]))
@@ -175,7 +175,7 @@ def _given(rows: object) -> Any:
     return apsw.pyobject(rows)
 
 
-def _session_values(moment: Moment) -> SessionValues:
+def _session_values(moment: StatementContext) -> SessionValues:
     now = moment.settings
     dates = now.time_zone, now.date_style, now.date_order, now.interval_style
     return SessionValues(*dates, now.extra_float_digits, now.bytea_output, moment.transaction_us, moment.statement_us)

@@ -16,11 +16,11 @@ import msgpack
 
 from mesh.errors import FreecloudError
 from query.context import interrupts
-from query.context.settings import Moment, Settings
+from query.context.settings import Settings, StatementContext
 from query.errors import SqlError
 from query.execution.connection import Connection
-from query.execution.sqlite_errors import translated
-from query.execution.turns import lower_priority
+from query.execution.fairness import lower_priority
+from query.execution.reading.sqlite_errors import translated
 from query.shards.messages import Scope, Unusable
 from query.shards.pushdown.fragments import Fragment, decode_fragment
 from query.shards.pushdown.messages import (
@@ -182,10 +182,10 @@ class FragmentServer:
         return rows
 
 
-def moment_of(values: SessionValues) -> Moment:
+def moment_of(values: SessionValues) -> StatementContext:
     dates = values.time_zone, values.date_style, values.date_order, values.interval_style
     settings = Settings(*dates, values.extra_float_digits, values.bytea_output, now_us=values.transaction_us)
-    return Moment(settings, values.transaction_us, values.statement_us)
+    return StatementContext(settings, values.transaction_us, values.statement_us)
 
 
 def _rows(connection: Connection, fragment: Fragment, stored: str, inputs: Sequence[Value]) -> bytes:

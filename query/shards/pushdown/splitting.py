@@ -30,9 +30,9 @@ from query.bound.bound_parts import common_uses, rewritten, within
 from query.bound.plain_queries import plain_targets
 from query.bound.volatile import VOLATILE
 from query.catalog.catalog import Catalog
-from query.emit.failing import may_fail
+from query.emit.fallibility import may_fail
 from query.functions.all import needs_session
-from query.retrace.verdict import ROWS_MAX
+from query.retrace.emulation import ROWS_MAX
 from query.shards.pushdown.enum_labels import needs_labels
 from query.shards.pushdown.partial_aggregates import PARTIAL_ROWS, NotPushable, PartialColumns
 

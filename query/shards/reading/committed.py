@@ -20,8 +20,8 @@ from query.shards.keys import shards_of
 from query.shards.reading.copies import Copy, CopyTooLarge, is_worth_a_copy
 from query.shards.reading.merging import merged, unmarked
 from query.shards.reading.pruning import EQUALITIES, Condition, comparisons_of, select_shards
-from query.shards.reading.remembered import BY_ID, Key, Remembered
 from query.shards.reading.routing import Router
+from query.shards.reading.row_cache import BY_ID, Key, RowCache
 from query.shards.reading.scanning import ROW_ID, Batch, Scanning, StoredRow
 from query.shards.reading.selecting import Selection, Stopwatch, column_list, has_key_form, key_form, where
 from query.shards.snapshot import TableSnapshot, read_table
@@ -73,7 +73,7 @@ class CommittedRows:
         self._snapshot: TableSnapshot | None = None
         self._data_version = -1
         self._floor: int | None = None  # the highest one in `_snapshot`
-        self._remembered = Remembered(source.remembered_bytes_max)
+        self._remembered = RowCache(source.remembered_bytes_max)
         self._copies: list[Copy] = []
         self._spent: dict[str, Stopwatch] = {}
         self._is_too_large = False
@@ -94,7 +94,7 @@ class CommittedRows:
         self._copies, self._spent, self._is_too_large = [], {}, False
 
     def end_transaction(self) -> None:
-        self._remembered = Remembered(self._source.remembered_bytes_max)
+        self._remembered = RowCache(self._source.remembered_bytes_max)
 
     def snapshot(self) -> TableSnapshot:
         """Return the table's state. A statement must be running on the connection, or the state may change at once."""

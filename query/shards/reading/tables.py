@@ -21,19 +21,19 @@ from query.access import Access
 from query.catalog.definitions import ShardedTable, Table
 from query.context import interrupts
 from query.execution.runner import Runner
-from query.execution.whole_writes import WholeWrites
+from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWrites
 from query.shards.reading.changed import ChangedRows
 from query.shards.reading.committed import CommittedRows, Source, changed_meanwhile
 from query.shards.reading.planning import ROWS_MIN, ScanPlan, declaration
 from query.shards.reading.pruning import EQUALITIES, Condition
-from query.shards.reading.remembered import Key
 from query.shards.reading.routing import Router, relocated
+from query.shards.reading.row_cache import Key
 from query.shards.reading.scanning import Batch
 from query.shards.reading.virtual_table import VirtualTable
 from query.shards.snapshot import TableSnapshot, read_table
 
 if TYPE_CHECKING:
-    from query.execution.overlay import Overlay
+    from query.execution.uncommitted.overlay import Overlay
 
 MODULE = "sharded"
 
@@ -54,7 +54,7 @@ class ShardedReads:
         """The running statement writes or locks, so it needs images, and looks rows up in many SQLite statements."""
         self.cursors: WeakSet[object] = WeakSet()
         self._sqlite, self._overlay, self._runner = sqlite, overlay, runner
-        self._writes = WholeWrites(sqlite)
+        self._writes = UninterruptibleWrites(sqlite)
         sort_bytes = access.spill.limits.sort_bytes
         self._source = Source(sqlite, self.router, COPIES_PER_SORT * sort_bytes, sort_bytes // 2)
         self._catalog = overlay.stored

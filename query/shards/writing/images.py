@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import ShardedTable
 from query.context import interrupts
+from query.execution.commit.chunks import ChangedRows, packed_lists
 from query.execution.connection import Connection, Row
-from query.execution.pieces import ChangedRows, packed_lists
 from query.shards.writing.prefetching import ID
 from query.shards.writing.registration import Registration
 from query.store.entries import RowImages

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Index, Object, ShardedTable, Table
-from query.emit.changes import WrittenChange
-from query.execution.overlay import tables_of
+from query.emit.changes import EmittedChange
+from query.execution.uncommitted.overlay import tables_of
 
 if TYPE_CHECKING:
-    from query.execution.plans import Plan
+    from query.execution.planning.plans import Plan
 
 CATALOGS_KEPT = 8
 
@@ -54,7 +54,7 @@ def is_involved(plan: Plan, catalog: Catalog) -> bool:
         return False
     involved = involved_tables(catalog)
     return any(
-        (isinstance(does, WrittenChange) and does.table in involved) or not sharded.isdisjoint(tables_of(does.text))
+        (isinstance(does, EmittedChange) and does.table in involved) or not sharded.isdisjoint(tables_of(does.text))
         for does in (part.does for part in plan.parts)
     ) or any(oid in sharded for oid, _, _ in plan.privileges)
 

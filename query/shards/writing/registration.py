@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from query.execution.tools import Tools
+from query.execution.resources import SessionResources
 from query.prepared import Row
 from query.shards.snapshot import store_index
 
@@ -15,7 +15,7 @@ class Registration:
 
     __slots__ = ("_tools", "since")
 
-    def __init__(self, tools: Tools) -> None:
+    def __init__(self, tools: SessionResources) -> None:
         self._tools = tools
         self.since: int | None = None
         """No snapshot of a sharded table that it reads is older than this log index. None: it is not registered."""
@@ -33,7 +33,7 @@ class Registration:
             self._tools.access.open_transactions.end(self)
 
 
-def registered_rows(tools: Tools, begin: Callable[[], Iterator[Row]]) -> Iterator[Row]:
+def registered_rows(tools: SessionResources, begin: Callable[[], Iterator[Row]]) -> Iterator[Row]:
     """Yield a query's rows, registered until the last one or until the iterator is dropped."""
     registration = Registration(tools)
     try:

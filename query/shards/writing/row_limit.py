@@ -9,7 +9,7 @@ import msgpack
 from query.catalog.definitions import Table
 from query.context import interrupts
 from query.errors import SqlError
-from query.execution.changed_rows import ChangedRow
+from query.execution.uncommitted.changed_rows import ChangedRow
 from query.shards.messages import ROW_BYTES_MAX
 
 

@@ -15,8 +15,8 @@ from query.shards.shard_map import SHARD_MAP, ShardMap
 from query.shards.snapshot import CREATE_SHARD_TABLES, MORE_TO_TRIM, decode_map, has_shards, read_map
 from query.shards.transitions import MapEntry, next_map, with_named
 from query.store.references import ROWS_AT_ONCE
+from query.store.row_sizes import STEP_BYTES
 from query.store.sharded.marks import Marks, select
-from query.store.weights import STEP_BYTES
 
 TRIM_MARKS_MAX = 10_000
 TRIM_BYTES_MAX = 16 * 1024 * 1024

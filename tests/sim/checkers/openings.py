@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossip.seal import HEADER_BYTES, Seal
+from gossip.encryption import HEADER_BYTES, DatagramCipher
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
 from tests.sim.checkers.violation import Violation
@@ -15,13 +15,13 @@ class Forged(bytes):
 class Openings:
     """What one life opens."""
 
-    def __init__(self, observer: str, seal: Seal) -> None:
+    def __init__(self, observer: str, seal: DatagramCipher) -> None:
         self._observer = observer
         self._seal = seal
         self._opened: set[bytes] = set()
 
     def open(self, now: float, datagram: bytes) -> tuple[NodeId, bytes]:
-        """As `Seal.open`, which it watches."""
+        """As `DatagramCipher.open`, which it watches."""
         if isinstance(datagram, Forged):
             return self._try_forged(now, datagram)
         sender, payload = self._seal.open(now, datagram)

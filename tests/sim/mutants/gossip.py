@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from gossip.awareness import Awareness
-from gossip.judgement import Judgement
 from gossip.members import Members
 from gossip.messages import Claim, Statement
 from gossip.suspicion import Suspicion
+from gossip.suspicion_handler import SuspicionHandler
 from tests.sim.gossip_run import GossipReport, gossip_options, simulate_gossip
 from tests.sim.mutants.mutant import Planting, replacing
 
@@ -35,7 +35,7 @@ class GossipMutant:
 
 
 def _no_refutation(original: Callable[..., Any]) -> Callable[..., Any]:
-    def about_me(self: Judgement, statement: Statement, wall_ms: int) -> Any:
+    def about_me(self: SuspicionHandler, statement: Statement, wall_ms: int) -> Any:
         if isinstance(statement, Claim):
             return original(self, statement, wall_ms)
         return None
@@ -72,7 +72,7 @@ def _health_never_falls(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 MUTANTS: tuple[GossipMutant, ...] = (
-    GossipMutant(19, "refutation dropped", replacing(Judgement, "_about_me", _no_refutation)),
+    GossipMutant(19, "refutation dropped", replacing(SuspicionHandler, "_about_me", _no_refutation)),
     GossipMutant(20, "alive accepted at equal incarnation", replacing(Members, "apply", _equal_incarnation_wins)),
     GossipMutant(21, "one accuser counts thrice", replacing(Suspicion, "confirm", _one_accuser_counts_thrice)),
     GossipMutant(22, "local health never falls", replacing(Awareness, "note", _health_never_falls)),

@@ -8,10 +8,10 @@ from typing import Any
 
 from consensus.ledger.ledger_entries import Result
 from consensus.ledger.ledger_facts import Context
+from query.store.lock_epochs import LockEpochs
 from query.store.rows import Rows, RowTables
-from query.store.tenures import Tenures
 from storage.index.index_entries import DeleteObject, Past
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from tests.sim.mutants.mutant import Mutant, replacing
 from tests.tools.index_model import Bucket, IndexModel, Pasts
 
@@ -60,7 +60,7 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(
         107,
         "a piece is called kept as soon as one node has it",
-        replacing(Places, "is_safe", _one_will_do),
+        replacing(ChunkPlacement, "is_safe", _one_will_do),
         workloads=("pieces",),
         checkers=("pieces",),
     ),
@@ -81,7 +81,7 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(
         110,
         "a reference of another tenure is passed over",
-        replacing(Tenures, "_is_overtaken", _whoever_kept_them),
+        replacing(LockEpochs, "_is_overtaken", _whoever_kept_them),
         workloads=("transfers",),
         checkers=("once",),
     ),

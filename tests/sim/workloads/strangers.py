@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from gossip.seal import SEAL_OVERHEAD_BYTES, GossipKey, KeyRing, Seal
+from gossip.encryption import SEAL_OVERHEAD_BYTES, DatagramCipher, GossipKey, KeyRing
 from mesh.names import NodeId
 from tests.sim.checkers.openings import Forged
 from tests.sim.client import Clients
@@ -68,7 +68,9 @@ class Strangers(Workload):
         """Sealed in order, with a key of another mesh: as this member, or as nobody here."""
         key = GossipKey(self.rng.randint(1, 40), self.rng.randbytes(32))
         me = node_id(self.rng.choice((source, "stranger")))
-        seal = Seal(KeyRing((key,)), me=me, boot_counter=self.rng.randint(1, 9), boot_nonce=b"", is_member=_nobody)
+        seal = DatagramCipher(
+            KeyRing((key,)), me=me, boot_counter=self.rng.randint(1, 9), boot_nonce=b"", is_member=_nobody
+        )
         return Forged(seal.seal(0.0, b"let me in"))
 
 

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from daemon.api.files import census
-from daemon.base.changes import Pulse
+from daemon.api.files import audit
+from daemon.base.changes import ChangeSignal
 
 
 @pytest.mark.autojump
-@pytest.mark.parametrize(("heard_after_s", "counted_after_s"), [(0.5, 0.5), (3600, census.FIRST_CONTACT_S)])
+@pytest.mark.parametrize(("heard_after_s", "counted_after_s"), [(0.5, 0.5), (3600, audit.FIRST_CONTACT_S)])
 async def test_copies_are_counted_once_the_other_nodes_are_heard(monkeypatch, heard_after_s, counted_after_s):
     peer = SimpleNamespace(node_id="peer", trusted=True, state="unknown")
     counted_at = []
@@ -29,12 +29,12 @@ async def test_copies_are_counted_once_the_other_nodes_are_heard(monkeypatch, he
         services.pulse.beat()
 
     ledger = SimpleNamespace(state=SimpleNamespace(active_members=lambda: {"peer": peer}))
-    services = SimpleNamespace(ledger=ledger, pulse=Pulse(), census=SimpleNamespace(take=take))
-    monkeypatch.setattr(census, "observed", lambda *_: peer)
-    monkeypatch.setattr(census, "_document", lambda *_, done: {})
+    services = SimpleNamespace(ledger=ledger, pulse=ChangeSignal(), census=SimpleNamespace(take=take))
+    monkeypatch.setattr(audit, "observed", lambda *_: peer)
+    monkeypatch.setattr(audit, "_document", lambda *_, done: {})
     began = trio.current_time()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(hear_the_peer)
-        await census._follow(services, emit, reads=False)
+        await audit._follow(services, emit, reads=False)
         nursery.cancel_scope.cancel()
     assert counted_at == [pytest.approx(began + counted_after_s)]

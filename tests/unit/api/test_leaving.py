@@ -16,11 +16,11 @@ from consensus.layout.table import COPIES, PARTITIONS, Layout
 from consensus.ledger.records import Member, MemberStatus
 from daemon.api.cluster.leaving import _follow, _leave_the_files, _leave_the_pieces, _left_on
 from daemon.api.services import Services
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.documents.nodes import NodeLeaving
 from gossip.members import MemberState
 from mesh.errors import RefusedError
-from storage.maintenance.audit import Spared
+from storage.maintenance.audit import RemovalCheck
 from tests.unit.consensus.test_ledger_state import member
 
 MEMBERS = [replace(member(number), trusted=True) for number in range(1, 6)]
@@ -54,9 +54,9 @@ def services_of(
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
         files=SimpleNamespace(buckets=lambda: [SimpleNamespace(objects=objects, old_versions=old_versions)]),
         groups=SimpleNamespace(hosted={}, wait_news=trio.sleep_until),
-        census=SimpleNamespace(spare=AsyncMock(return_value=Spared())),
+        census=SimpleNamespace(spare=AsyncMock(return_value=RemovalCheck())),
         shards=SimpleNamespace(left_on=lambda member: 0),
-        pulse=Pulse(),
+        pulse=ChangeSignal(),
     )
     return cast(Services, cast(Any, services))
 
@@ -142,7 +142,7 @@ async def test_a_node_is_not_empty_while_a_group_moves_away_from_it() -> None:
 @pytest.mark.autojump
 async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_not() -> None:
     services: Any = services_of(settled(MEMBERS[:4]), [*MEMBERS[:4], replace(MEMBERS[4], status=MemberStatus.DRAINING)])
-    services.census.spare, emit = AsyncMock(side_effect=[Spared(3), Spared(3), Spared()]), AsyncMock()
+    services.census.spare, emit = AsyncMock(side_effect=[RemovalCheck(3), RemovalCheck(3), RemovalCheck()]), AsyncMock()
     with pytest.raises(RefusedError, match="chunks affected: 3"):
         await _leave_the_pieces(services, MEMBERS[4])
     await _follow(services, MEMBERS[4], emit)

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.dashboard.live_events import follow_events
 from daemon.dashboard.live_gauges import split_gauges
 from daemon.dashboard.live_log_buffer import BYTES_MAX, LINES_MAX, Line, LogBuffer
@@ -75,7 +75,7 @@ class Followed:
     """A document with an age, followed on a simulated clock."""
 
     def __init__(self, nursery):
-        self.value, self.pulse, self.outbox = 0, Pulse(), Outbox()
+        self.value, self.pulse, self.outbox = 0, ChangeSignal(), Outbox()
         nursery.start_soon(follow_state, self._read, ("age_s",), self.pulse, Feed(self.outbox, 1))
 
     async def _read(self):

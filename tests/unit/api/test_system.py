@@ -15,7 +15,7 @@ from consensus.ledger.records import MemberStatus
 from consensus.raft.messages import Configuration
 from daemon.api.cluster.system import _stop
 from daemon.api.services import Services
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from gossip.members import MemberState
@@ -92,7 +92,7 @@ async def test_who_leaves_before_the_node_has_stopped_leaves_it_as_it_was(
         ledger=ledger,
         views=SimpleNamespace(view=lambda: {member(2).node_id: view}),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
-        pulse=Pulse(),
+        pulse=ChangeSignal(),
         started_at=trio.current_time(),
         groups=SimpleNamespace(until_others_lead=never_done),
         is_ending=lambda: is_ending,

@@ -10,19 +10,21 @@ import pytest
 from gossip.members import MemberState
 from gossip.record import RECORD, NodeRecord
 from scheduler.manifest.manifest import Manifest
-from scheduler.planning.filters import NodeRoom, Wish, interpreter, refusal
+from scheduler.planning.filters import NodeAllocation, PlacementRequest, interpreter, refusal
 from scheduler.planning.model import NodeFacts
 from tests.unit.gossip.network import a_record
 from tests.unit.gossip.test_record import a_book
 from tests.unit.scheduler.cluster import member
 
 
-def room(*programs: str) -> NodeRoom:
-    return NodeRoom(member(1), NodeFacts(MemberState.ALIVE, a_record("a", programs=programs, takes_apps=True)), None)
+def room(*programs: str) -> NodeAllocation:
+    return NodeAllocation(
+        member(1), NodeFacts(MemberState.ALIVE, a_record("a", programs=programs, takes_apps=True)), None
+    )
 
 
-def wish(manifest: Manifest) -> Wish:
-    return Wish("web", 1, "bundle", manifest)
+def wish(manifest: Manifest) -> PlacementRequest:
+    return PlacementRequest("web", 1, "bundle", manifest)
 
 
 @pytest.mark.parametrize(

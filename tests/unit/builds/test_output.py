@@ -9,7 +9,7 @@ import pytest
 
 from scheduler.builds.output import BuildLog, failure_cause
 from scheduler.runtimes.logs import LogRecord, read_tail
-from scheduler.runtimes.runtime import Allowance
+from scheduler.runtimes.runtime import NodeAppLimits
 
 NPM = """npm error code ETARGET
 npm error notarget No matching version found for express@^99.
@@ -47,7 +47,7 @@ def test_the_cause_is_the_tools_own_error_line(output: str, cause: str) -> None:
 
 
 def test_credentials_colours_and_progress_bars_are_removed(tmp_path: Path) -> None:
-    with closing(BuildLog(tmp_path / "log", Allowance())) as log:
+    with closing(BuildLog(tmp_path / "log", NodeAppLimits())) as log:
         log.hide(["first line\nsecond line", "true"])
         for text in ("from https://me:p@ss@example.test/@scope", "second line is true", "10%\r\x1b[32m100%\x1b[0m\r"):
             log.relay(LogRecord(0, "stdout", text, continued=False))

@@ -9,7 +9,7 @@ import pytest
 
 from scheduler.builds.owner_settings import OwnerSettings
 from scheduler.builds.programs import NodeInstallation
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 
 
 @pytest.fixture(autouse=True)
@@ -22,7 +22,7 @@ def user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def load(folder: Path, **environment: str) -> OwnerSettings:
     (folder / "copies").mkdir()
-    settings = OwnerSettings(folder / "copies", Rung.LANDLOCK, folder / "state" / "node")
+    settings = OwnerSettings(folder / "copies", SandboxLevel.LANDLOCK, folder / "state" / "node")
     settings.load(
         {"XDG_CONFIG_DIRS": str(folder), "NPM_CONFIG_GLOBALCONFIG": os.devnull, **environment}, NodeInstallation()
     )

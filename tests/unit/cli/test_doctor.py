@@ -12,7 +12,7 @@ from cli.commands.doctor import LACKS, _closed, _daemon, _home, _port
 from cli.commands.up import _make_private_if_new
 from daemon.client import Client
 from daemon.config.home import Home
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 
 
 def test_a_home_that_others_can_read_is_told_with_what_to_do(tmp_path: Path) -> None:
@@ -66,7 +66,7 @@ def test_a_port_is_tried_and_how_far_it_reaches_is_told() -> None:
 
 
 def test_every_rung_of_the_ladder_is_told_with_what_it_lacks() -> None:
-    assert set(LACKS) == {rung.value for rung in Rung}
+    assert set(LACKS) == {rung.value for rung in SandboxLevel}
 
 
 def test_what_a_rung_lacks_is_told_on_an_open_network_too() -> None:

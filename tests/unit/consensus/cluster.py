@@ -13,7 +13,7 @@ from consensus.raft.messages import RAFT, Envelope, LogEntry, ReplicaMark
 from consensus.raft.outputs import Outgoing, ReadReady, ReadRefused, Refusal
 from consensus.replica.epochs import founding_write
 from consensus.replica.group import Group
-from consensus.replica.group_effects import GroupConfig, GroupOutput, PeerFact, PeerFacts, Settled, StateMachine
+from consensus.replica.group_effects import GroupConfig, GroupOutput, PeerFact, PeerFacts, ProposalOutcome, StateMachine
 from consensus.replica.pull import Pull, PullRequest
 from mesh.errors import DamagedError, FreecloudError
 from mesh.names import MeshId, NodeId
@@ -90,7 +90,7 @@ class Node:
         self.group: Group | None = None
         self.store: LogStore
         self.snapshots: SnapshotStore
-        self.settled: list[Settled] = []
+        self.settled: list[ProposalOutcome] = []
         self.reads: list[ReadReady | ReadRefused] = []
         self.events: list[object] = []
         self.leaders: list[NodeId | None] = []  # whom it took for the leader, one after the other

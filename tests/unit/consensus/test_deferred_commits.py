@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from consensus.fsm.deferred_commits import DEFERRED_S, DeferredCommits
-from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.encrypted_sqlite import connect_to_read
 from consensus.fsm.sqlite_state import SqliteState
 from consensus.fsm.state_head import HEAD_TABLE
 from mesh.errors import DiskError

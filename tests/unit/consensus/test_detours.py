@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from consensus.proposals.forwarding import Detours
+from consensus.proposals.forwarding import RelaySelector
 from consensus.proposals.messages import NotTaken
 from consensus.replica.group import Group
 from consensus.replica.group_effects import Mode
@@ -16,9 +16,9 @@ from mesh.names import NodeId
 LEADER, ONE, TWO, FAR = map(NodeId, ("leader", "one", "two", "far"))
 
 
-def detours_of(answering: set[NodeId], *, is_hearsay: bool = False, mode: Mode = Mode.REPLICA) -> Detours:
+def detours_of(answering: set[NodeId], *, is_hearsay: bool = False, mode: Mode = Mode.REPLICA) -> RelaySelector:
     group = cast(Group, SimpleNamespace(leader=LEADER, is_leader=False, is_hearsay=is_hearsay, mode=mode))
-    return Detours(group, sources=lambda: (LEADER, ONE, TWO, FAR), answers=answering.__contains__)
+    return RelaySelector(group, sources=lambda: (LEADER, ONE, TWO, FAR), answers=answering.__contains__)
 
 
 def test_a_helper_is_kept_until_it_fails_and_the_leader_is_asked_again_when_it_answers() -> None:

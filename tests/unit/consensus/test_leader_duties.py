@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.ledger.leader_duties import Duties, GroupFacts, KeyMaker, Plan, Seen, Sight
+from consensus.ledger.leader_duties import Duties, GossipStatus, GroupFacts, KeyMaker, MemberObservation, Plan
 from consensus.ledger.ledger_entries import (
     MarkBack,
     MarkOut,
@@ -43,44 +43,49 @@ ME = member(1).node_id
 IN_ORDER = GroupFacts(frozenset({ME}), frozenset(), frozenset(), changing=True)
 
 
-def plan(duties: Duties, state: LedgerState, now: float, *, now_ms: int = NOW, **sights: Seen) -> Plan:
+def plan(duties: Duties, state: LedgerState, now: float, *, now_ms: int = NOW, **sights: MemberObservation) -> Plan:
     by_id = {member(int(name[1:])).node_id: seen for name, seen in sights.items()}
     return duties.plan(now, now_ms, state, by_id, IN_ORDER)
 
 
 def test_down_becomes_out_after_three_seconds_and_not_before() -> None:
     duties, state = Duties(ME, MAKER), ledger(member(2))
-    early = plan(duties, state, 2.9, n2=Seen(Sight.DOWN, 0.0))
+    early = plan(duties, state, 2.9, n2=MemberObservation(GossipStatus.DOWN, 0.0))
     assert early.entries == ()
     assert early.again_at == 3.0
-    late = plan(duties, state, 3.0, n2=Seen(Sight.DOWN, 0.0))
+    late = plan(duties, state, 3.0, n2=MemberObservation(GossipStatus.DOWN, 0.0))
     assert [type(entry) for entry in late.entries] == [MarkOut]
 
 
 def test_a_flapping_node_is_given_twice_the_time_with_each_flap() -> None:
     duties, state = Duties(ME, MAKER), ledger(member(2))
-    plan(duties, state, 1.0, n2=Seen(Sight.DOWN, 0.0))
-    plan(duties, state, 2.0, n2=Seen(Sight.ALIVE, 2.0))
-    assert plan(duties, state, 13.0, n2=Seen(Sight.DOWN, 10.0)).entries == ()
-    assert plan(duties, state, 16.0, n2=Seen(Sight.DOWN, 10.0)).entries != ()
-    assert plan(duties, state, 403.0, n2=Seen(Sight.DOWN, 400.0)).entries != ()
+    plan(duties, state, 1.0, n2=MemberObservation(GossipStatus.DOWN, 0.0))
+    plan(duties, state, 2.0, n2=MemberObservation(GossipStatus.ALIVE, 2.0))
+    assert plan(duties, state, 13.0, n2=MemberObservation(GossipStatus.DOWN, 10.0)).entries == ()
+    assert plan(duties, state, 16.0, n2=MemberObservation(GossipStatus.DOWN, 10.0)).entries != ()
+    assert plan(duties, state, 403.0, n2=MemberObservation(GossipStatus.DOWN, 400.0)).entries != ()
 
 
 def test_a_node_that_went_down_while_there_was_no_leader_gets_time_to_reconnect() -> None:
     duties, state = Duties(ME, MAKER, began=20.0), ledger(member(2), member(3))
-    sights = {"n2": Seen(Sight.DOWN, 5.0), "n3": Seen(Sight.DOWN, 19.5)}  # n3 was the previous leader
+    sights = {
+        "n2": MemberObservation(GossipStatus.DOWN, 5.0),
+        "n3": MemberObservation(GossipStatus.DOWN, 19.5),
+    }  # n3 was the previous leader
     assert plan(duties, state, 20.0, **sights).entries == ()
     assert [entry.node_id for entry in plan(duties, state, 22.5, **sights).entries] == [member(3).node_id]
     assert len(plan(duties, state, 28.0, **sights).entries) == 2
 
 
 def test_suspicion_alone_moves_nothing() -> None:
-    assert plan(Duties(ME, MAKER), ledger(member(2)), 100.0, n2=Seen(Sight.SUSPECT, 0.0)).entries == ()
+    assert (
+        plan(Duties(ME, MAKER), ledger(member(2)), 100.0, n2=MemberObservation(GossipStatus.SUSPECT, 0.0)).entries == ()
+    )
 
 
 def test_a_node_that_left_is_out_at_once_and_one_that_came_back_is_back() -> None:
     duties, state = Duties(ME, MAKER), ledger(member(2))
-    (out,) = plan(duties, state, 0.0, n2=Seen(Sight.LEFT, 0.0)).entries
+    (out,) = plan(duties, state, 0.0, n2=MemberObservation(GossipStatus.LEFT, 0.0)).entries
     assert isinstance(out, MarkOut)
     script = Script()
     script.state._facts.members[member(2).node_id] = member(2)
@@ -89,13 +94,17 @@ def test_a_node_that_left_is_out_at_once_and_one_that_came_back_is_back() -> Non
     script.state._facts.keys["gossip", 1] = replace(
         key, shares=tuple(KeyShare("gossip", 1, node, b"s") for node in script.state.members)
     )
-    assert plan(duties, script.state, 1.0, n2=Seen(Sight.ALIVE, 1.0)).entries == (MarkBack(member(2).node_id),)
+    assert plan(duties, script.state, 1.0, n2=MemberObservation(GossipStatus.ALIVE, 1.0)).entries == (
+        MarkBack(member(2).node_id),
+    )
 
 
 def test_a_member_is_marked_at_first_sight_and_reaped_if_never_seen() -> None:
     unseen = replace(member(2), seen_alive=False)
     duties, state = Duties(ME, MAKER), ledger(unseen)
-    assert plan(duties, state, 0.0, n2=Seen(Sight.ALIVE, 0.0)).entries == (MarkSeen((unseen.node_id,)),)
+    assert plan(duties, state, 0.0, n2=MemberObservation(GossipStatus.ALIVE, 0.0)).entries == (
+        MarkSeen((unseen.node_id,)),
+    )
     duties = Duties(ME, MAKER)
     assert plan(duties, state, 0.0).entries == ()
     assert plan(duties, state, 599.0).entries == ()
@@ -106,7 +115,7 @@ def test_a_member_is_marked_at_first_sight_and_reaped_if_never_seen() -> None:
 def test_a_living_member_is_never_reaped_however_long_the_leader_was_away() -> None:
     duties, state = Duties(ME, MAKER), ledger(replace(member(2), seen_alive=False))
     plan(duties, state, 0.0)
-    (seen,) = plan(duties, state, 900.0, n2=Seen(Sight.ALIVE, 899.0)).entries
+    (seen,) = plan(duties, state, 900.0, n2=MemberObservation(GossipStatus.ALIVE, 899.0)).entries
     assert isinstance(seen, MarkSeen)
 
 
@@ -139,7 +148,7 @@ def test_a_secret_under_an_old_key_is_sealed_anew_unless_somebody_was_quicker(me
 def test_a_lost_log_is_forgiven_only_outside_the_configuration() -> None:
     lost = replace(member(2), relearn=True)
     duties, state = Duties(ME, MAKER), ledger(lost)
-    sights = {lost.node_id: Seen(Sight.ALIVE, 0.0)}
+    sights = {lost.node_id: MemberObservation(GossipStatus.ALIVE, 0.0)}
     inside = GroupFacts(frozenset({ME, lost.node_id}), frozenset(), frozenset(), changing=False)
     told = duties.plan(0.0, NOW, state, sights, inside)
     assert told.entries == ()

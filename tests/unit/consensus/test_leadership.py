@@ -7,11 +7,11 @@ import trio
 import trio.testing
 
 from consensus.ledger.leadership import while_leading
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 
 
 async def test_each_term_gets_its_own_call_even_if_the_step_down_was_missed():
-    ledger, changes, calls = SimpleNamespace(is_leader=False, term=1), Pulse(), []
+    ledger, changes, calls = SimpleNamespace(is_leader=False, term=1), ChangeSignal(), []
     wait = changes.reader()
 
     async def lead(term):

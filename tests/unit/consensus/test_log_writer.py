@@ -17,7 +17,7 @@ from consensus.log.log_store import LogOptions, LogStore
 from consensus.log.log_writer import FORGIVEN_S, IMPATIENT_S, LogWriter
 from consensus.raft.messages import EntryKind, LogEntry
 from mesh.errors import DiskError
-from mesh.loop.own_thread import OwnThread
+from mesh.loop.dedicated_thread import DedicatedThread
 from tests.unit.consensus.memory_disk import MemoryDisk
 
 OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=16 * 1024)
@@ -112,12 +112,12 @@ async def test_a_few_slow_writes_are_forgiven_and_then_one_in_a_while_is_waited_
 ) -> None:
     now, waited_at = [1000.0], []
 
-    def in_vain(thread: OwnThread, _limit_s: float, do: Callable[[], None]) -> bool:
+    def in_vain(thread: DedicatedThread, _limit_s: float, do: Callable[[], None]) -> bool:
         waited_at.append(now[0])
         thread.start(do)
         return False
 
-    monkeypatch.setattr(OwnThread, "do_within", in_vain)
+    monkeypatch.setattr(DedicatedThread, "do_within", in_vain)
     monkeypatch.setattr("consensus.log.log_writer.reader", lambda: lambda: now[0])
     _, writer, user = writer_on(MemoryDisk())
     async with trio.open_nursery() as nursery:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from consensus.ledger.watchers import APART_S, BURST, CHARGED_MAX, TELL_EVERY_S, Pace
+from consensus.ledger.watchers import APART_S, BURST, CHARGED_MAX, TELL_EVERY_S, NotificationLimiter
 
 
 def told_of(changes: int, *, every_s: float) -> int:
     """How often they are told while so many changes come."""
-    pace, told, untold = Pace(), 0, 0
+    pace, told, untold = NotificationLimiter(), 0, 0
     for number in range(changes):
         untold += 1
         if pace.next_at() <= (now := 100.0 + number * every_s):
@@ -27,13 +27,13 @@ def test_a_stream_of_changes_uses_the_burst_up_in_a_few_tellings() -> None:
 
 
 def test_a_node_that_has_caught_up_has_most_of_its_burst_left() -> None:
-    pace = Pace()
+    pace = NotificationLimiter()
     pace.note(100.0, 5000)
     assert pace.next_at() == 100.0 + APART_S
 
 
 def test_what_had_to_be_told_at_once_delays_the_next_news_by_one_step_at_most() -> None:
-    pace = Pace()
+    pace = NotificationLimiter()
     for _ in range(2400):
         pace.note(100.0, 3)
     assert pace.next_at() == 100.0 + TELL_EVERY_S

@@ -12,8 +12,8 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.fsm.part_copies import COPY, PIECE_BYTES, AskCopy, CopyPiece, PartCopies
 from consensus.fsm.parts import PartCopy, ReceivedPart, StoredPart
+from consensus.fsm.state_transfer import COPY, PIECE_BYTES, AskCopy, CopyPiece, StateTransfers
 from consensus.ledger.ledger_entries import Done, Result
 from consensus.ledger.ledger_facts import Context
 from mesh.errors import DamagedError, ExhaustedError, FencedError
@@ -146,7 +146,7 @@ class Side:
         self.node, self.tin = node, tin
         self.sources: list[Node] = []
         self.complete = trio.Event()
-        self.copies = PartCopies(
+        self.copies = StateTransfers(
             {"tin": tin},
             node.peers,
             node.server,
@@ -254,7 +254,7 @@ async def test_what_breaks_off_goes_on_where_it_was(tmp_path: Path) -> None:
 async def test_a_copy_that_is_cut_off_at_two_hundred_random_bytes_loses_a_piece_each_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("consensus.fsm.part_copies.RETRY_S", 0.01)
+    monkeypatch.setattr("consensus.fsm.state_transfer.RETRY_S", 0.01)
     content = random.Random(2).randbytes(64 * PIECE_BYTES)
     async with sides(tmp_path, Tin(0), Tin(9, content)) as (asker, other), trio.open_nursery() as nursery:
         cutting = Cutting(nursery, cuts=200)
@@ -288,7 +288,7 @@ async def test_who_wants_what_was_given_up_has_to_begin_anew(tmp_path: Path) -> 
 
 
 async def test_a_copy_that_nobody_fetches_any_more_is_let_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("consensus.fsm.part_copies.KEEP_S", 0.1)
+    monkeypatch.setattr("consensus.fsm.state_transfer.KEEP_S", 0.1)
     async with sides(tmp_path, Tin(0, wanted=(9, TERM)), Tin(9, b"small")) as (asker, other):
         await asker.completed()
         with trio.fail_after(30):

@@ -8,7 +8,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from consensus.fsm.sealed_sqlite import CIPHER, OLD_CIPHER, connect, connect_to_read, copy_into
+from consensus.fsm.encrypted_sqlite import CIPHER, OLD_CIPHER, connect, connect_to_read, copy_into
 
 KEY, OTHER_KEY = bytes(range(32)), bytes(32)
 SECRET = "what nobody may read"

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.replica.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, Slowness
+from consensus.replica.slowness import AGAIN_S, AGAIN_S_MAX, HEALTHY_S, LATE_S, TIMERS, LagMonitor
 
 EVERY_S = 0.15
 
 
 def given_up(late_s: float, seconds: float) -> list[float]:
     """When a leader whose timers are so late gives up, in so long a time."""
-    slowness, now, moments = Slowness(), 1000.0, []
+    slowness, now, moments = LagMonitor(), 1000.0, []
     while now < 1000.0 + seconds:
         now += EVERY_S
         slowness.note(now, late_s, leads=True)
@@ -28,7 +28,7 @@ def test_a_leader_that_is_always_late_gives_up_within_seconds_and_then_less_and_
 
 def test_a_busy_leader_stays() -> None:
     assert not given_up(LATE_S / 2, 1000.0)
-    slowness = Slowness()
+    slowness = LagMonitor()
     for number in range(1000):  # late by a fifth of a second now and then
         slowness.note(float(number), 0.2 if number % 10 == 0 else 0.002, leads=True)
         assert not slowness.gives_up(float(number))
@@ -39,7 +39,7 @@ def test_a_busy_leader_stays() -> None:
 )
 def test_only_leading_well_for_a_while_ends_the_pause(healthy_s: float, leads: bool, times: int) -> None:
     slow, healthy = [(2 * LATE_S, True)] * TIMERS, [(0.001, leads)] * int(healthy_s / EVERY_S)
-    slowness, given = Slowness(), 0
+    slowness, given = LagMonitor(), 0
     for number, (late_s, is_leader) in enumerate((slow + healthy) * 4):
         slowness.note(number * EVERY_S, late_s, leads=is_leader)
         given += slowness.gives_up(number * EVERY_S)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from consensus.fsm import write_out
-from consensus.fsm.sealed_sqlite import sync
+from consensus.fsm.encrypted_sqlite import sync
 from consensus.fsm.write_out import SLICE_BYTES
 from mesh.errors import DiskError
 

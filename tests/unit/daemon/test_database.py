@@ -27,16 +27,16 @@ from daemon.sql.session_calls import SessionCalls
 from daemon.sql.shards.calls import ShardCalls
 from mesh.loop.linux_calls import process_descriptor
 from mesh.security.identity import create_identity
-from query.channel.line import Line
+from query.channel.endpoint import NodeChannel
 from query.channel.messages import Propose
-from query.execution.plans import PLAN_TEXT_MAX
+from query.execution.planning.plans import PLAN_TEXT_MAX
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.login import Client
 from query.session.accounts import NodeAccounts
-from query.store.alone import Alone
 from query.store.catalog import FIRST_OBJECTS
 from query.store.entries import DEFINITIONS_LEVEL, SHARING_LEVEL, SQL, Reserve
+from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables, open_store
 from tests.e2e.cluster import wait_until
 from tests.unit.consensus.test_ledger import mesh_of, soon
@@ -133,7 +133,7 @@ async def test_who_connects_first_waits_until_there_is_a_process_that_reads_and_
 async def test_what_is_agreed_on_when_the_process_is_gone_is_told_to_nobody(tmp_path: Path) -> None:
     async with served(tmp_path) as node, trio.open_nursery() as nursery:
         mine, its = socket.socketpair()
-        line = Line(mine)
+        line = NodeChannel(mine)
         calls = SessionCalls(line, node.database._ledger, lambda: True, lambda: None, nursery)
         calls.end()
         line.close()
@@ -170,7 +170,7 @@ async def test_who_comes_from_another_machine_knows_the_node_by_its_certificate(
 
 
 async def test_nobody_from_another_machine_speaks_in_clear(tmp_path: Path) -> None:
-    accounts = NodeAccounts(Alone(tmp_path), "a password")
+    accounts = NodeAccounts(StandaloneStore(tmp_path), "a password")
     assert not await accounts.trusts(Client("192.0.2.1", is_encrypted=True), "freecloud")
     assert not await accounts.trusts(Client("::ffff:127.0.0.1"), "freecloud")
     for elsewhere in ("192.0.2.1", "fe80::1%eth0", "::ffff:192.0.2.1"):

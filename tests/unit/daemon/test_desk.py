@@ -8,7 +8,7 @@ import pytest
 
 from consensus.ledger.ledger_entries import AddInvite, RemoveMember
 from consensus.ledger.records import Invite
-from daemon.cluster.join_handler import Desk
+from daemon.cluster.join_handler import JoinHandler
 from daemon.cluster.membership import from_welcome
 from daemon.secrets.keys import KeyHolder
 from mesh.errors import RefusedError
@@ -22,7 +22,7 @@ async def test_a_spent_token_costs_the_ledger_one_entry_however_often_it_is_trie
     async with mesh_of(tmp_path, 1, voters=1) as mesh:
         (one,) = mesh.members
         ledger = one.ledger
-        desk = Desk(ledger, one.node.identity, KeyHolder(one.node.identity))
+        desk = JoinHandler(ledger, one.node.identity, KeyHolder(one.node.identity))
         invite = Invite("once", b"k" * 32, 1, 0, one.node.id, True, (), (), False)
         await ledger.propose(AddInvite(invite, 3_600_000), deadline=soon())
         identities = [create_identity(tmp_path / f"joiner{number}") for number in range(3)]
@@ -48,7 +48,7 @@ async def test_a_spent_token_costs_the_ledger_one_entry_however_often_it_is_trie
 async def test_who_is_not_trusted_learns_where_the_others_are_and_no_more(tmp_path: Path) -> None:
     async with mesh_of(tmp_path, 1, voters=1) as mesh:
         (one,) = mesh.members
-        desk = Desk(one.ledger, one.node.identity, KeyHolder(one.node.identity))
+        desk = JoinHandler(one.ledger, one.node.identity, KeyHolder(one.node.identity))
         welcomes = []
         for number, trusted in enumerate((False, True)):
             invite = Invite(f"t{number}", b"k" * 32, 1, 0, one.node.id, trusted, (), (), False)

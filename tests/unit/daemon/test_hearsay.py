@@ -10,7 +10,7 @@ import pytest
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import BootMark, MeshRecord
 from consensus.proposals.outcomes import Quorum
-from daemon.cluster.eviction import Hearsay
+from daemon.cluster.eviction import EvictionReports
 from daemon.cluster.fencing import Standing
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason
@@ -46,7 +46,9 @@ class Heard:
         facts = Facts(tuple(NodeId(name) for name in voters))
         if not mesh:
             facts.mesh = None
-        self._hearsay = Hearsay(cast(Ledger, cast(Any, facts)), TrustStore(peers), self.standing, self._stop_with)
+        self._hearsay = EvictionReports(
+            cast(Ledger, cast(Any, facts)), TrustStore(peers), self.standing, self._stop_with
+        )
 
     def _stop_with(self, error: FreecloudError) -> None:
         self.ended.append(error.stable_code)

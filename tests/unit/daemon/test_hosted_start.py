@@ -16,7 +16,7 @@ from daemon.edge.hosted.admission import public_addresses
 from daemon.edge.hosted.notices import hosted_warnings, removal_notices
 from daemon.edge.hosted.startup import HostedStart, read_variables
 from daemon.edge.hosted.variables import HostedIdentity, ListedMember, MemberList, encode_variable
-from daemon.edge.untrusted.sponsoring import news_of
+from daemon.edge.untrusted.peers import news_of
 from mesh.errors import RefusedError, UsageError
 from mesh.link.hello import Hello
 from mesh.names import MeshId

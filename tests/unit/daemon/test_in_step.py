@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from daemon.cluster import ledger_sync as in_step
-from daemon.cluster.ledger_sync import InStep
+from daemon.cluster.ledger_sync import LedgerSync
 from daemon.cluster.membership import MeshFile, load_mesh_file, save_mesh_file, trusted_peers
 from daemon.config.home import Home
 from daemon.local.events import EventLog
@@ -43,7 +43,7 @@ async def test_no_heartbeat_waits_for_whom_to_call_to_be_written_down(
             ("trust", "peers", "gossip", "keys", "events", "refusals", "pulse", "standing", "stop_with")
         )
         identity: Any = SimpleNamespace(node_id=one.node.id)
-        mesh.nursery.start_soon(InStep(identity=identity, home=home, ledger=one.ledger, **others).keep_mesh_file)
+        mesh.nursery.start_soon(LedgerSync(identity=identity, home=home, ledger=one.ledger, **others).keep_mesh_file)
         with trio.fail_after(20):
             await saved.wait()
     kept = load_mesh_file(home)
@@ -58,6 +58,6 @@ def test_a_member_is_told_by_its_name_before_the_ledger_was_learnt() -> None:
     )
     ledger: Any = SimpleNamespace(state=SimpleNamespace(members={}))
     trust = TrustStore(trusted_peers({attic.node_id: attic}, frozenset()))
-    in_step = InStep(**others, ledger=ledger, events=events, trust=trust)
+    in_step = LedgerSync(**others, ledger=ledger, events=events, trust=trust)
     in_step._take(MemberAlive(attic.node_id, 1))
     assert [event.text for event in events.kept()] == ["attic is alive"]

@@ -7,7 +7,7 @@ import pytest
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, Refused
 from consensus.ledger.ledger_state import LedgerState, is_done
 from daemon.cluster import known_levels
-from daemon.monitoring.events.ledger_events import LedgerStory
+from daemon.monitoring.events.ledger_events import LedgerEvents
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UpgradeNeeded
 from tests.unit.consensus.test_ledger_state import Script, member
@@ -16,7 +16,7 @@ NEWER = FEATURE_LEVEL + 1
 
 
 def of_a_daemon() -> LedgerState:
-    return LedgerStory(lambda kind, text: None).new_state([])
+    return LedgerEvents(lambda kind, text: None).new_state([])
 
 
 def once_upgraded(state: LedgerState) -> Script:

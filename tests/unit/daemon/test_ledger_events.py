@@ -5,14 +5,14 @@ from __future__ import annotations
 from consensus.ledger.ledger_entries import Admit, MarkBack, MarkOut, PutRelease
 from consensus.ledger.ledger_runs import PlaceRun, for_runs
 from consensus.ledger.records import Release
-from daemon.monitoring.events.ledger_events import LedgerStory
+from daemon.monitoring.events.ledger_events import LedgerEvents
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import NOW, Script, member
 
 
 def test_what_was_agreed_before_this_start_is_no_news() -> None:
     told: list[str] = []
-    story = LedgerStory(lambda kind, text: told.append(f"{kind}: {text}"))
+    story = LedgerEvents(lambda kind, text: told.append(f"{kind}: {text}"))
     script = Script(story.new_state([]))
     script.invite()
     script.say(Admit("t", member(2), ()))
@@ -25,7 +25,7 @@ def test_what_was_agreed_before_this_start_is_no_news() -> None:
 
 def test_a_copy_that_is_made_anew_tells_nothing_twice() -> None:
     told: list[str] = []
-    story = LedgerStory(lambda kind, _: told.append(kind))
+    story = LedgerEvents(lambda kind, _: told.append(kind))
     story.begin()
     for _ in range(2):
         script = Script(story.new_state([]))
@@ -39,7 +39,7 @@ def test_a_copy_that_is_made_anew_tells_nothing_twice() -> None:
 
 def test_a_slot_that_is_skipped_while_the_node_starts_is_an_event() -> None:
     told: list[str] = []
-    story = LedgerStory(lambda _, text: told.append(text), started_ms=NOW + 1)
+    story = LedgerEvents(lambda _, text: told.append(text), started_ms=NOW + 1)
     script = Script(story.new_state([]))
     script.say(PutRelease(Release("web", 1, "b" * 64, 1, b"", "", 0, ()), 1))
     created_ms = script.state.releases["web", 1].created_ms

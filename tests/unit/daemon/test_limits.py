@@ -15,9 +15,9 @@ from mesh.errors import UsageError
 from mesh.link.mux_events import MuxConfig
 from mesh.security.handshake_limits import HandshakeLimits
 from scheduler.bundles.archive import Limits
-from scheduler.ingress.accounts import IngressStatistics
 from scheduler.ingress.context import IngressConfig
-from scheduler.runtimes.runtime import Allowance
+from scheduler.ingress.request_log import IngressStatistics
+from scheduler.runtimes.runtime import NodeAppLimits
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ from scheduler.runtimes.runtime import Allowance
     [
         (for_ingress, IngressConfig(), ("http_", "websocket_", "ingress_", "connections", "reserved_")),
         (for_archives, Limits(), ("archive_",)),
-        (for_replicas, Allowance(), ("app_",)),
+        (for_replicas, NodeAppLimits(), ("app_",)),
         (for_handshakes, HandshakeLimits(), ("handshake",)),
         (for_links, MuxConfig(), ("link_",)),
         (for_ledger, GroupConfig(), ("raft_",)),

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.fsm.sealed_sqlite import damaged
+from consensus.fsm.encrypted_sqlite import damaged
 from consensus.groups.directory import SLOTS
 from daemon.cluster.fencing import StartOver
 from daemon.config.config import Config

@@ -12,7 +12,7 @@ import trio
 
 from consensus.ledger.ledger_entries import RemoveSecret
 from consensus.ledger.records import SecretRecord
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.files.cdn import directory
 from daemon.files.cdn.freshness import CACHEABLE_S, PURGE_DELAY_S, Freshness
 from daemon.files.cdn.settings import CdnSettings, Settings, encode
@@ -177,7 +177,7 @@ async def test_the_leader_deletes_the_settings_of_a_removed_bucket(
     async def propose(entry: RemoveSecret, *, deadline: float) -> None:
         del node.state.secrets[entry.name]
 
-    node.services.pulse, node.services.ledger.is_leader, node.services.ledger.propose = Pulse(), True, propose
+    node.services.pulse, node.services.ledger.is_leader, node.services.ledger.propose = ChangeSignal(), True, propose
     assert not node.directory.bucket_at("removed.localhost")
     with trio.move_on_after(60):
         await node.directory.run()

@@ -6,11 +6,11 @@ from math import inf
 
 import trio
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 
 
 async def test_a_loop_that_beats_until_another_task_has_run_lets_that_task_run():
-    pulse, done = Pulse(), trio.Event()
+    pulse, done = ChangeSignal(), trio.Event()
     wait = pulse.reader()
 
     async def other():

@@ -14,7 +14,7 @@ from mesh.errors import ExhaustedError, RefusedError, UsageError
 from mesh.http.server import HttpStatistics
 from mesh.link.frame_rate import AT_ONCE_MAX
 from mesh.link.framing import HEADER_BYTES, FrameKind, encode_frame
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.transports.tcp import dial_tcp
 from tests.unit.mesh.test_lines import linked, until
 
@@ -120,7 +120,7 @@ async def test_a_call_too_many_is_counted_also_when_its_link_is_over(tmp_path: P
         assert link is not None
         with pytest.raises(ExhaustedError, match="too many concurrent requests"):
             while True:
-                link.open_stream(Lane.BULK, b"x")
+                link.open_stream(Priority.BULK, b"x")
         assert refusals.limits_hit() == {"limit.calls": 1}
         link.close("enough")
         await until(lambda: not first.peers.statistics().links)

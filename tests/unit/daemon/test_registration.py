@@ -16,7 +16,7 @@ from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.log.log_store import LogStore
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.registration import Registration
 from daemon.cluster.rejoin import SelfPortrait
 from daemon.config.home import Home
@@ -50,7 +50,7 @@ async def test_an_emptied_home_registers_again_when_its_twin_was_named_and_is_go
     registration = Registration(home, member(1).node_id, log, SelfPortrait())
     ledger = TakenByATwin(registration, times=2)
     errors: list[FreecloudError] = []
-    await registration.run(cast(Ledger, cast(Any, ledger)), Pulse(), errors.append)
+    await registration.run(cast(Ledger, cast(Any, ledger)), ChangeSignal(), errors.append)
     assert not errors
     assert len(ledger.proposed) == 3
     assert registration.notice() == ""
@@ -76,7 +76,7 @@ async def test_a_start_counts_as_registered_until_its_copy_of_the_ledger_names_i
     ledger, standing = NamesItLater(), registration.standing
     async with trio.open_nursery() as nursery:
         assert not standing.is_registered
-        nursery.start_soon(registration.run, cast(Ledger, cast(Any, ledger)), Pulse(), pytest.fail)
+        nursery.start_soon(registration.run, cast(Ledger, cast(Any, ledger)), ChangeSignal(), pytest.fail)
         await wait_all_tasks_blocked()
         assert standing.is_registered
         standing.judge(replace(member(1), boot=ledger.boots[0]))
@@ -112,5 +112,5 @@ async def test_a_moved_home_votes_as_soon_as_it_is_named_even_on_where_it_listen
     registration.doubt.doubted = True
     ledger = NeedsTheVote(registration, {member(1).node_id: member(1)})
     errors: list[FreecloudError] = []
-    await registration.run(cast(Ledger, cast(Any, ledger)), Pulse(), errors.append)
+    await registration.run(cast(Ledger, cast(Any, ledger)), ChangeSignal(), errors.append)
     assert (errors, ledger.voted) == ([], [True])

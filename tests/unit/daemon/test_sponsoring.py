@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from consensus.ledger.ledger_entries import ChangeMember
-from daemon.edge.untrusted.sponsoring import news_of
+from daemon.edge.untrusted.peers import news_of
 from mesh.link.hello import Hello
 from mesh.names import MeshId
 from tests.unit.consensus.test_ledger_state import member

@@ -8,13 +8,13 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.ledger.boot import Doubt, Start
+from consensus.ledger.boot import CloneGuard, Start
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import RegisterBoot
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.proposals.outcomes import Quorum
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.fencing import Standing, StartOver, beside_another, register
 from mesh.errors import ExhaustedError, FencedError, FreecloudError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import NodeId
@@ -33,7 +33,7 @@ class Answers:
         self.proposed: list[object] = []
         self.voters = (ME, NodeId("other"))
         self.is_leader = False
-        self.doubt = Doubt(ME, doubted=START.copied)
+        self.doubt = CloneGuard(ME, doubted=START.copied)
         self.standing = Standing(BOOT)
         self.on_answer: Callable[[], None] = lambda: None
         self._answers = list(answers)
@@ -50,7 +50,7 @@ class Answers:
 
     async def register(self) -> None:
         ledger = cast(Ledger, cast(Any, self))
-        await register(ledger, ME, START, self.standing, new_store=False, doubt=self.doubt, pulse=Pulse())
+        await register(ledger, ME, START, self.standing, new_store=False, doubt=self.doubt, pulse=ChangeSignal())
 
 
 @pytest.mark.autojump

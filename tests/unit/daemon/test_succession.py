@@ -10,8 +10,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.proposals.outcomes import Quorum
-from daemon.base.changes import Pulse
-from daemon.cluster.handover import HandedOver, Succession
+from daemon.base.changes import ChangeSignal
+from daemon.cluster.handover import HandedOver, VoterHandover
 from mesh.errors import RefusedError
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -25,7 +25,7 @@ OTHER = NodeId("other")
 class TwoVoters:
     """A quiet mesh whose leader may hand over only when the other voter has caught up, which is told to nobody."""
 
-    pulse: Pulse
+    pulse: ChangeSignal
     leader: NodeId
     refusals: int
     voters: tuple[NodeId, ...] = field(init=False)
@@ -50,8 +50,8 @@ class TwoVoters:
 
 @pytest.mark.autojump
 async def test_a_leader_that_cannot_hand_over_yet_is_asked_again_though_nothing_changes() -> None:
-    pulse, leaving = Pulse(), member(1)
+    pulse, leaving = ChangeSignal(), member(1)
     mesh = cast(Any, TwoVoters(pulse, leaving.node_id, refusals=2))
-    succession = Succession(cast(Ledger, mesh), cast(Peers, mesh), RpcServer(), pulse)
+    succession = VoterHandover(cast(Ledger, mesh), cast(Peers, mesh), RpcServer(), pulse)
     await succession.retire(leaving, deadline=trio.current_time() + 10.0)
     assert mesh.voters == (OTHER,)

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from consensus.ledger.leader_duties import Seen, Sight
-from daemon.base.changes import Pulse
+from consensus.ledger.leader_duties import GossipStatus, MemberObservation
+from daemon.base.changes import ChangeSignal
 from daemon.cluster.views import HOSTED_GRACE_S, MemberViews
 from daemon.edge.untrusted.following import REPORT_EVERY_S, REPORTS_BURST, Follower
 from daemon.edge.untrusted.order_sender import OrderSender
@@ -90,14 +90,14 @@ def test_the_leader_marks_out_only_untrusted_nodes_that_have_replicas():
         assert views.set_untrusted(MemberView(node, MemberState.DOWN, 0, 7.0, None, 0.0, ""))
         assert not views.set_untrusted(MemberView(node, MemberState.DOWN, 0, 7.0, None, 1.0, ""))
     assert views.view().keys() == {PLAIN, HOSTED}
-    assert views.sights(state) == {HOSTED: Seen(Sight.DOWN, 7.0 + HOSTED_GRACE_S)}
+    assert views.sights(state) == {HOSTED: MemberObservation(GossipStatus.DOWN, 7.0 + HOSTED_GRACE_S)}
 
 
 class Links:
     """A double of `Peers`, with an untrusted node and a forwarding trusted node at the far ends."""
 
     def __init__(self) -> None:
-        self._changes = Pulse()
+        self._changes = ChangeSignal()
         self.up = {PLAIN, TRUSTED}
         self.report = REPORT
         self.chatters = False

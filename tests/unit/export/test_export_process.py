@@ -15,7 +15,7 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from daemon.base.clock import wall_ms
 from daemon.base.tasks import BackgroundTasks
 from daemon.config.home import Home
@@ -46,7 +46,7 @@ async def exporting(
         identity=SimpleNamespace(node_id="id"),
         config=SimpleNamespace(name="n1"),
         home=Home(folder),
-        pulse=Pulse(),
+        pulse=ChangeSignal(),
         events=EventLog(wall_ms),
         tasks=BackgroundTasks(lambda kind, text: pytest.fail(text)),
     )

@@ -14,6 +14,7 @@ from math import inf
 from nacl.exceptions import BadSignatureError
 from nacl.signing import SigningKey, VerifyKey
 
+from gossip.encryption import SEAL_OVERHEAD_BYTES
 from gossip.events import GossipEvent, Note
 from gossip.members import MemberState
 from gossip.messages import decode_packet
@@ -21,7 +22,6 @@ from gossip.outbox import Exchange, Output
 from gossip.profiles import DATAGRAM_BYTES_MAX, LAN, Profile
 from gossip.record import NodeRecord
 from gossip.routes import LINK
-from gossip.seal import SEAL_OVERHEAD_BYTES
 from gossip.swim import Swim
 from mesh.names import NodeId, node_id_of
 from mesh.transports.kinds import Transport

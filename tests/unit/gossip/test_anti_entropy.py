@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from gossip.anti_entropy import REPLY_BYTES_MAX, Conversation, Knowledge, size_of
+from gossip.anti_entropy import REPLY_BYTES_MAX, PushPullInitiator, PushPullState, size_of
 from gossip.members import Members, MemberState, rank
 from gossip.messages import (
     GOSSIP,
@@ -21,7 +21,7 @@ from gossip.messages import (
     Standing,
 )
 from gossip.presence import Presence
-from gossip.record import RecordBook
+from gossip.record import RecordStore
 from mesh.errors import ProtocolError
 from mesh.names import NodeId
 from tests.unit.gossip.network import id_of, public_key, sign_as, verify
@@ -38,8 +38,8 @@ class Side:
         self.members = Members(id_of(name), verify, random.Random(1))
         self.members.replace(0.0, {id_of(other): public_key(other) for other in names})
         self.presence = Presence(id_of(name), boot_counter=1, address=f"{name}:1", sign=sign_as(name))
-        self.records = RecordBook(id_of(name), boot_counter=1, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
-        self.knowledge = Knowledge(self.members, self.records, self.presence)
+        self.records = RecordStore(id_of(name), boot_counter=1, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
+        self.knowledge = PushPullState(self.members, self.records, self.presence)
 
     def merge(self, facts: MemberFacts) -> None:
         member = self.members.get(facts.node_id)
@@ -49,7 +49,7 @@ class Side:
             self.records.accept(0.0, facts.record, member.public_key)
 
     def talk_to(self, other: Side, *, wanted: tuple[NodeId, ...] = ()) -> list[PushPull]:
-        conversation = Conversation(self.knowledge, self.merge, wanted=wanted)
+        conversation = PushPullInitiator(self.knowledge, self.merge, wanted=wanted)
         asked = []
         while conversation.request is not None:
             asked.append(conversation.request)
@@ -147,7 +147,7 @@ def test_members_that_only_one_side_has_are_not_spoken_of() -> None:
 )
 def test_a_reply_that_does_not_fit_ends_the_conversation(reply: PushPullReply) -> None:
     side = Side("a")
-    conversation = Conversation(side.knowledge, side.merge)
+    conversation = PushPullInitiator(side.knowledge, side.merge)
     conversation.receive(PushPullReply(Compared(equal=False)))
     with pytest.raises(ProtocolError):
         conversation.receive(reply)
@@ -156,7 +156,7 @@ def test_a_reply_that_does_not_fit_ends_the_conversation(reply: PushPullReply) -
 
 def test_a_peer_that_always_answers_the_same_page_is_left() -> None:
     side = Side("a")
-    conversation = Conversation(side.knowledge, side.merge)
+    conversation = PushPullInitiator(side.knowledge, side.merge)
     conversation.receive(PushPullReply(Compared(equal=False)))
     first = side.knowledge.ids()[0]
     with pytest.raises(ProtocolError):

@@ -8,15 +8,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.dissemination import Dissemination
+from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from gossip.members import Members
 from gossip.messages import Ping, RecordAdvert, Rumour, decode_packet
 from gossip.outbox import Outbox
-from gossip.postman import Postman
+from gossip.packet_builder import PacketBuilder
 from gossip.presence import Presence
 from gossip.profiles import DATAGRAM_BYTES_MAX
-from gossip.record import RecordBook
+from gossip.record import RecordStore
 from gossip.routes import Routes
-from gossip.seal import GossipKey, KeyRing, Seal
 from tests.unit.gossip.network import id_of, public_key, sign_as, verify
 from tests.unit.gossip.statements import a_claim, a_suspect
 
@@ -28,9 +28,9 @@ def packets(kinds: list[int], address_length: int) -> list[bytes]:
     members = Members(id_of("a"), verify, random.Random(1))
     members.replace(0.0, {id_of(name): public_key(name) for name in ["a", *NAMES]})
     presence = Presence(id_of("a"), boot_counter=1, address="a:1", sign=sign_as("a"))
-    records = RecordBook(id_of("a"), boot_counter=1, slow_facts_s=1.0, sign=sign_as("a"), verify=verify)
+    records = RecordStore(id_of("a"), boot_counter=1, slow_facts_s=1.0, sign=sign_as("a"), verify=verify)
     rumours, outbox = Dissemination(), Outbox()
-    postman = Postman(members, presence, records, rumours, outbox, Routes("me:1"))
+    postman = PacketBuilder(members, presence, records, rumours, outbox, Routes("me:1"))
     accused = a_suspect(NAMES[0], 1, NAMES[1], address="x" * address_length)
     members.apply(0.0, accused)
     for name, kind in zip(NAMES, kinds, strict=False):
@@ -41,7 +41,7 @@ def packets(kinds: list[int], address_length: int) -> list[bytes]:
                 rumours.push(a_claim(name, 2**50, address="x" * address_length))
             case _:
                 rumours.push(a_suspect(name, 2**50, NAMES[2], address="x" * address_length))
-    seal = Seal(
+    seal = DatagramCipher(
         KeyRing((GossipKey(1, b"k" * 32),)), me=id_of("a"), boot_counter=1, boot_nonce=b"n", is_member=lambda _: True
     )
     for name in NAMES[:4]:

@@ -12,7 +12,7 @@ from gossip.record import (
     RECORD_BYTES_MAX,
     SIGNING_DOMAIN,
     NodeRecord,
-    RecordBook,
+    RecordStore,
     ReplicaHealth,
     ReplicaPressure,
     ReplicaReport,
@@ -23,8 +23,8 @@ from mesh.errors import ExhaustedError
 from tests.unit.gossip.network import a_record, id_of, public_key, sign_as, verify
 
 
-def a_book(name: str, *, boot: int = 1) -> RecordBook:
-    return RecordBook(id_of(name), boot_counter=boot, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
+def a_book(name: str, *, boot: int = 1) -> RecordStore:
+    return RecordStore(id_of(name), boot_counter=boot, slow_facts_s=10.0, sign=sign_as(name), verify=verify)
 
 
 def signed(name: str, boot: int, version: int, *, signer: str | None = None, **changes: object) -> SignedRecord:

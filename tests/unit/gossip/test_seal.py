@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.seal import QUIET_S, ROTATION_GRACE_S, SEAL_OVERHEAD_BYTES, WINDOW_BITS, GossipKey, KeyRing, Seal
+from gossip.encryption import (
+    QUIET_S,
+    ROTATION_GRACE_S,
+    SEAL_OVERHEAD_BYTES,
+    WINDOW_BITS,
+    DatagramCipher,
+    GossipKey,
+    KeyRing,
+)
 from mesh.errors import FailedError, ProtocolError
 from tests.unit.gossip.network import id_of
 
@@ -12,12 +20,12 @@ OLD, NEW = GossipKey(1, b"o" * 32), GossipKey(2, b"n" * 32)
 MEMBERS = {id_of(name) for name in "ab"}
 
 
-def a_seal(name: str, *keys: GossipKey, boot: int = 1, nonce: bytes = b"n1") -> Seal:
+def a_seal(name: str, *keys: GossipKey, boot: int = 1, nonce: bytes = b"n1") -> DatagramCipher:
     ring = KeyRing(keys or (OLD,))
-    return Seal(ring, me=id_of(name), boot_counter=boot, boot_nonce=nonce, is_member=MEMBERS.__contains__)
+    return DatagramCipher(ring, me=id_of(name), boot_counter=boot, boot_nonce=nonce, is_member=MEMBERS.__contains__)
 
 
-def refused(seal: Seal, datagram: bytes, now: float = 0.0) -> str:
+def refused(seal: DatagramCipher, datagram: bytes, now: float = 0.0) -> str:
     with pytest.raises(ProtocolError) as caught:
         seal.open(now, datagram)
     return caught.value.stable_code
@@ -101,7 +109,7 @@ def test_a_key_that_was_dropped_never_seals_again() -> None:
 
 
 def test_without_a_key_nothing_is_sealed() -> None:
-    seal = Seal(KeyRing(()), me=id_of("a"), boot_counter=1, boot_nonce=b"n", is_member=MEMBERS.__contains__)
+    seal = DatagramCipher(KeyRing(()), me=id_of("a"), boot_counter=1, boot_nonce=b"n", is_member=MEMBERS.__contains__)
     with pytest.raises(FailedError):
         seal.seal(0.0, b"x")
 

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 import trio
 
+from gossip.encryption import GossipKey, KeyRing
 from gossip.events import GossipEvent, Lagged, MemberAlive, MemberDown, MemberLeft, MemberSuspected, RecordChanged
 from gossip.link_packets import LINK_PACKET, LINK_PACKETS_LEVEL
 from gossip.members import MemberState
 from gossip.outbox import Exchange, Send
 from gossip.profiles import LAN
 from gossip.record import first_version
-from gossip.seal import GossipKey, KeyRing
 from gossip.service import EXCHANGES_MAX, Gossip, GossipConfig
 from gossip.watchers import Watchers
 from tests.unit.gossip.network import a_record

@@ -10,9 +10,9 @@ import trio
 import trio.testing
 
 from mesh.http.exchange import Exchange
-from mesh.http.relay import HINTS_MAX, Fate, Outcome, RelayLimits, RequestBody, Upstream, relay
-from scheduler.ingress.routes import Asked, find_app
-from scheduler.ingress.shortcut import address_of
+from mesh.http.relay import HINTS_MAX, Outcome, RelayLimits, RelayStatus, RequestBody, Upstream, relay
+from scheduler.ingress.fast_path import address_of
+from scheduler.ingress.routes import AppMatch, find_app
 from tests.unit.http.served import END, Wire, wire_to
 from tests.unit.http.test_asgi import OPEN
 from tests.unit.ingress.replicas import target_of
@@ -30,12 +30,12 @@ async def relayed(head: bytes) -> AsyncIterator[tuple[Wire, Wire, list[Outcome]]
     ours, theirs = trio.testing.lockstep_stream_pair()
     outcomes: list[Outcome] = []
     asked = find_app(b"web.localhost", b"/", ("localhost",))
-    assert isinstance(asked, Asked)
+    assert isinstance(asked, AppMatch)
 
     async def handle(exchange: Exchange) -> None:
         address = address_of(asked.prefix, target_of("web-1").assignment_index)
         outcomes.append(await relay(exchange, Upstream(ours, LIMITS), RequestBody(exchange), address, LIMITS))
-        if outcomes[0].fate in (Fate.TIMED_OUT, Fate.BAD_ANSWER):
+        if outcomes[0].fate in (RelayStatus.TIMED_OUT, RelayStatus.BAD_ANSWER):
             await exchange.respond(504, [])
 
     with trio.fail_after(1000):
@@ -123,8 +123,8 @@ async def test_a_websocket_ends_when_nothing_has_passed_for_its_idle_time() -> N
         assert client.server.statistics().reached == (("websocket_idle_s", 1),)
 
 
-@pytest.mark.parametrize(("hints", "fate"), [(HINTS_MAX, Fate.SERVED), (HINTS_MAX + 1, Fate.BAD_ANSWER)])
-async def test_hints_without_an_end_are_a_bad_answer(hints: int, fate: Fate) -> None:
+@pytest.mark.parametrize(("hints", "fate"), [(HINTS_MAX, RelayStatus.SERVED), (HINTS_MAX + 1, RelayStatus.BAD_ANSWER)])
+async def test_hints_without_an_end_are_a_bad_answer(hints: int, fate: RelayStatus) -> None:
     async with relayed(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n") as (client, app, outcomes):
         await app.send(b"HTTP/1.1 103 Early Hints\r\n\r\n" * hints + b"HTTP/1.1 204 No Content\r\n\r\n")
         await client.receive_to_end()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.http.rows import LENGTH_MAX, LENGTH_MIN, ROW_S, Rows
+from mesh.http.batch_sizing import LENGTH_MAX, LENGTH_MIN, ROW_S, BatchSizer
 
 
-def length_after_a_load(rows: Rows, *, request_s: float, others_s: float = 0.0) -> int:
+def length_after_a_load(rows: BatchSizer, *, request_s: float, others_s: float = 0.0) -> int:
     now = 0.0
     for _ in range(2 * LENGTH_MAX):
         rows.note_full(now)
@@ -19,11 +19,11 @@ def length_after_a_load(rows: Rows, *, request_s: float, others_s: float = 0.0) 
 
 
 def test_a_row_is_as_long_as_fits_into_its_time() -> None:
-    rows = Rows()
+    rows = BatchSizer()
     assert length_after_a_load(rows, request_s=ROW_S / 8) == pytest.approx(8, abs=1)
     assert length_after_a_load(rows, request_s=ROW_S) == LENGTH_MIN
     assert length_after_a_load(rows, request_s=ROW_S / 100) == LENGTH_MAX
 
 
 def test_rows_are_not_shortened_for_the_time_that_others_take() -> None:
-    assert length_after_a_load(Rows(), request_s=ROW_S / 8, others_s=10 * ROW_S) == LENGTH_MAX
+    assert length_after_a_load(BatchSizer(), request_s=ROW_S / 8, others_s=10 * ROW_S) == LENGTH_MAX

@@ -11,17 +11,9 @@ import trio.testing
 from mesh.http.exchange import CRUMBS_A_TURN, Exchange
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import Endpoints
+from mesh.http.penalty_queue import ADDRESSES_MAX, COSTLY_TURNS, DEBT, PAUSE_S, REMEMBERED_S, TURN_EVERY_S, PenaltyQueue
 from mesh.http.reactor import SWEEP_S
 from mesh.http.server import HttpServer
-from mesh.http.slow_lane import (
-    ADDRESSES_MAX,
-    COSTLY_TURNS,
-    DEBT,
-    PAUSE_S,
-    REMEMBERED_S,
-    TURN_EVERY_S,
-    SlowLane,
-)
 from tests.unit.http.served import wire_to
 from tests.unit.http.test_admission import answer as read_all
 from tests.unit.http.test_server import connected
@@ -113,7 +105,7 @@ async def test_a_client_may_ask_ahead_by_so_much_and_then_takes_turns() -> None:
 
 @pytest.mark.autojump
 async def test_turns_come_one_after_the_other_with_time_for_others_between() -> None:
-    lane = SlowLane()
+    lane = PenaltyQueue()
     began = trio.current_time()
     came: list[tuple[int, float]] = []
 
@@ -130,7 +122,7 @@ async def test_turns_come_one_after_the_other_with_time_for_others_between() -> 
 
 @pytest.mark.autojump
 async def test_an_address_has_one_place_however_many_connections() -> None:
-    lane = SlowLane()
+    lane = PenaltyQueue()
     came: list[str] = []
 
     async def wait(address: str) -> None:
@@ -147,7 +139,7 @@ async def test_an_address_has_one_place_however_many_connections() -> None:
 
 @pytest.mark.autojump
 async def test_all_connections_of_an_address_go_on_once_it_is_out_of_debt_or_the_server_ends() -> None:
-    lane = SlowLane()
+    lane = PenaltyQueue()
 
     async def ask_well() -> None:
         await lane.take_turn("household")
@@ -173,7 +165,7 @@ async def test_who_says_nothing_takes_no_turn() -> None:
 
 @pytest.mark.autojump
 async def test_only_so_many_addresses_are_remembered() -> None:
-    lane = SlowLane()
+    lane = PenaltyQueue()
     for number in range(ADDRESSES_MAX + 1):
         lane.send(f"address {number}")
     assert not lane.holds("address 0")
@@ -217,7 +209,9 @@ async def test_what_a_client_has_asked_ahead_takes_no_more_turns_once_it_is_gone
 
 
 async def test_who_waits_to_be_closed_is_heard_and_is_in_nobodys_way(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesh.http.slow_lane.TURN_EVERY_S", 3600.0)  # the first in each lane has a turn, and no other
+    monkeypatch.setattr(
+        "mesh.http.penalty_queue.TURN_EVERY_S", 3600.0
+    )  # the first in each lane has a turn, and no other
     async with connected(answer, replace(DEFAULT_LIMITS, head_time_s=0.05, ahead_max=0)) as (server, first):
         address = first.socket.getpeername()
         assert await first.receive_some() == b""
@@ -316,7 +310,7 @@ async def test_crumbs_of_a_body_are_handed_on_together_and_take_turns() -> None:
 
 @pytest.mark.autojump
 async def test_an_address_that_was_never_refused_has_one_place_all_the_same() -> None:
-    lane, served = SlowLane(), []
+    lane, served = PenaltyQueue(), []
 
     async def wait(address: str) -> None:
         await lane.take_turn(address)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from scheduler.ingress.accounts import Accounts, End, RequestRecord
+from scheduler.ingress.request_log import End, RequestLog, RequestRecord
 
 
 def record(end: End, *, status: int = 200, tries: int = 1, retries: int = 0) -> RequestRecord:
@@ -10,7 +10,7 @@ def record(end: End, *, status: int = 200, tries: int = 1, retries: int = 0) -> 
 
 
 def test_failures_outlive_a_flood_of_successes() -> None:
-    accounts = Accounts(recent_max=10, failed_max=5)
+    accounts = RequestLog(recent_max=10, failed_max=5)
     accounts.begin()
     accounts.end(record(End.NO_ANSWER, status=502))
     for _ in range(100):
@@ -21,7 +21,7 @@ def test_failures_outlive_a_flood_of_successes() -> None:
 
 
 def test_every_request_is_counted_once_and_by_its_end() -> None:
-    accounts = Accounts()
+    accounts = RequestLog()
     for end in (End.SERVED, End.SERVED, End.BUSY):
         accounts.begin()
         accounts.end(record(end, tries=3, retries=1))

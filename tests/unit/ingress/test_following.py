@@ -16,7 +16,7 @@ from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.ingress.following import RouteFollower
+from scheduler.ingress.route_watcher import RouteWatcher
 from scheduler.ingress.routes import RouteTable
 from tests.unit.ingress.test_routes import APPS
 
@@ -62,7 +62,7 @@ async def test_the_table_is_derived_again_whenever_something_is_told() -> None:
     world = World()
     tables: list[RouteTable] = []
     ledger: Any = SimpleNamespace(state=world.state, watch=world.watch_ledger)
-    follower = RouteFollower(ME, ledger, world, lambda: world.own, tables.append)
+    follower = RouteWatcher(ME, ledger, world, lambda: world.own, tables.append)
 
     def ready() -> list[str]:
         return [target.replica_id for target in tables[-1].apps["web"].ready]

@@ -26,12 +26,12 @@ from mesh.transports.kinds import Transport
 from scheduler.ingress import public_tunnels, waking_page
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames
 from scheduler.ingress.public_tunnels import PUBLIC_KIND, register_public_tunnels
-from scheduler.ingress.routes import AppRoute, Asked, NodeSeen, RouteTable, Target, build_routes
-from scheduler.ingress.untrusted import ForwardingServing, GatewayUpstreams, trusted_target
+from scheduler.ingress.routes import AppMatch, AppRoute, ReportedReplicas, RouteTable, Target, build_routes
+from scheduler.ingress.tunnel_handler import register_landing
+from scheduler.ingress.untrusted import GatewayProxyRequest, GatewayUpstreams, trusted_target
 from scheduler.ingress.upstreams import MeshUpstreams
 from tests.e2e.pebble import write_certificate
 from tests.unit.http.client import ClientConnection
@@ -41,7 +41,7 @@ from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 
 SHOP, ADMIN = target_of("shop-1", app="shop"), target_of("admin-1", app="admin")
 LOOPBACK = (ip_network("127.0.0.0/8"),)
-DOMAINS = {"shop.example.com": Asked("shop", b""), "admin.example.com": Asked("admin", b"")}
+DOMAINS = {"shop.example.com": AppMatch("shop", b""), "admin.example.com": AppMatch("admin", b"")}
 
 
 def routes(*targets: Target, public: tuple[str, ...] = ("shop",)) -> RouteTable:
@@ -165,7 +165,7 @@ def test_replicas_of_a_private_release_get_no_visitors() -> None:
         replace(assignment("web-2", node=A, index=2), release=2),
     )
     apps = {"web": replace(APPS["web"], current=2)}
-    nodes = {A: NodeSeen((report("web-1", index=1), report("web-2", index=2)), suspected=False)}
+    nodes = {A: ReportedReplicas((report("web-1", index=1), report("web-2", index=2)), suspected=False)}
     placed = {"web-1": old, "web-2": new}
     table = build_routes(apps, placed, nodes, public={("web", 2)})
     assert [target.replica_id for target in table.public["web"].ready] == ["web-2"]
@@ -333,7 +333,7 @@ async def hosted_of(folder: Path, hold_s: float = 20) -> AsyncIterator[Hosted]:
             GatewayUpstreams(guest.peers, local),
             random.Random(1),
             gateway=GatewayEndpoints(guest.peers, is_behind_edge=True).handle,
-            serving=ForwardingServing,
+            serving=GatewayProxyRequest,
         )
         hosted = Hosted(await start(nursery, ingress, ports), back, guest, trusted)
         hosted.publish()

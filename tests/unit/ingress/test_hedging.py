@@ -10,8 +10,8 @@ import trio.testing
 
 from mesh.http.exchange import Exchange
 from mesh.http.streams import ByteStream
-from scheduler.ingress.accounts import End
 from scheduler.ingress.balance import LATENCY_FLOOR_S, PATIENCE_S_MIN, quantile_after
+from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import Target
 from tests.unit.ingress.replicas import Field, field_of, read_request, table_of, target_of
 

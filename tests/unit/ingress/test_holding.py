@@ -20,13 +20,13 @@ from mesh.http.messages import Endpoints, Via
 from mesh.http.server import HttpServer
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
-from scheduler.ingress import holding
+from scheduler.ingress import request_queues
 from scheduler.ingress.context import WAKE_HOLD_S, IngressConfig
 from scheduler.ingress.demand import Demand
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.routes import AppRoute, NodeSeen, RouteTable, Scaling, Target, build_routes
-from scheduler.ingress.serving import Serving
-from scheduler.ingress.untrusted import AUTOSCALED, ForwardingServing, trusted_target
+from scheduler.ingress.routes import AppRoute, ReportedReplicas, RouteTable, Scaling, Target, build_routes
+from scheduler.ingress.serving import ProxyRequest
+from scheduler.ingress.untrusted import AUTOSCALED, GatewayProxyRequest, trusted_target
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import field_of, table_of, target_of
 from tests.unit.ingress.test_gateway import Answer
@@ -51,7 +51,7 @@ class Node:
 
     nursery: trio.Nursery
     places: int
-    serving: type[Serving] = Serving
+    serving: type[ProxyRequest] = ProxyRequest
     running: set[Target] = field(default_factory=set)
     behind: Node | None = None  # the trusted node of a gateway
     wakes: int = 0
@@ -213,7 +213,7 @@ async def test_a_wake_that_no_leader_accepts_gives_a_503_that_says_why(error, co
         answer = await node.ask("/0", b"", accept="text/html")
         assert (answer.status, answer.json["code"], answer.headers[b"retry-after"]) == (503, code, b"5")
         assert words in answer.json["title"] and b"node-b" not in answer.body
-        assert trio.current_time() == pytest.approx(holding.NO_QUORUM_S, abs=0.2)
+        assert trio.current_time() == pytest.approx(request_queues.NO_QUORUM_S, abs=0.2)
         wakes = node.wakes
         await trio.sleep(60)
         assert node.wakes == wakes, "nothing is proposed while no request waits"
@@ -236,7 +236,7 @@ async def test_an_app_that_keeps_crashing_releases_its_requests_at_once() -> Non
     [("starting", 5, False), ("backing-off", 1, False), ("backing-off", 2, True), ("failed", 0, True)],
 )
 def test_one_crash_is_not_a_failure_to_start(health: str, restarts: int, is_failing: bool) -> None:
-    nodes = {A: NodeSeen((replace(report("web-1"), health=ReplicaHealth(health), restarts=restarts),), False)}
+    nodes = {A: ReportedReplicas((replace(report("web-1"), health=ReplicaHealth(health), restarts=restarts),), False)}
     placed = {"web-1": assignment("web-1", A)}
     assert build_routes(APPS, placed, nodes).apps["web"].is_failing is is_failing
     assert not build_routes(APPS, {**placed, "web-2": assignment("web-2", A)}, nodes).apps["web"].is_failing
@@ -343,7 +343,7 @@ async def test_demand_is_split_between_intervals_and_a_stream_is_open_without_wa
 
 @virtual_time
 async def test_an_untrusted_gateway_holds_what_its_trusted_node_has_no_room_for() -> None:
-    async with node_of(places=4) as back, node_of(places=3, serving=ForwardingServing, behind=back) as front:
+    async with node_of(places=4) as back, node_of(places=3, serving=GatewayProxyRequest, behind=back) as front:
         front.publish(scaling=AUTOSCALED)
         answers = front.send(10, "/1")
         await trio.sleep(5)
@@ -356,7 +356,7 @@ async def test_an_untrusted_gateway_holds_what_its_trusted_node_has_no_room_for(
 
 @virtual_time
 async def test_a_gateway_reports_what_its_own_replica_serves_and_only_public_apps_count() -> None:
-    async with node_of() as back, node_of(serving=ForwardingServing, behind=back) as front:
+    async with node_of() as back, node_of(serving=GatewayProxyRequest, behind=back) as front:
         front.publish(ONE, scaling=AUTOSCALED)
         assert (await front.ask("/2")).status == 200
         await count_report(back.ingress, None, report_of(front.ingress.demands.take(trio.current_time())))

@@ -12,9 +12,9 @@ import trio.testing
 from mesh.http.exchange import Exchange
 from mesh.http.relay import RelayLimits, RequestBody
 from scheduler.ingress import upstreams
-from scheduler.ingress.accounts import End
 from scheduler.ingress.balance import IN_FLIGHT_MAX, RetryBudget
 from scheduler.ingress.context import IngressConfig
+from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import AppRoute, RouteTable
 from tests.unit.http.served import wire_to
 from tests.unit.ingress.replicas import field_of, read_request, table_of, target_of

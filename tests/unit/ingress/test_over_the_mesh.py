@@ -17,13 +17,13 @@ from mesh.errors import RefusedError
 from mesh.http.asgi import asgi_handler
 from mesh.http.server import HttpServer
 from mesh.names import NodeId
-from scheduler.ingress.accounts import End
 from scheduler.ingress.context import IngressConfig
-from scheduler.ingress.detour import register_detour
 from scheduler.ingress.ingress import Ingress
-from scheduler.ingress.landing import register_landing
 from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import Target
+from scheduler.ingress.tunnel_forwarding import register_detour
+from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.runtimes.messages import RUNTIME, TunnelTo
 from tests.unit.http.client import ClientConnection

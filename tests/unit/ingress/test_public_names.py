@@ -22,7 +22,7 @@ from mesh.http.streams import TlsStream
 from scheduler.ingress.context import IngressConfig
 from scheduler.ingress.ingress import Ingress
 from scheduler.ingress.public_names import PublicNames, https_location
-from scheduler.ingress.routes import AppRoute, Asked, NodeSeen, RouteTable, build_routes
+from scheduler.ingress.routes import AppMatch, AppRoute, ReportedReplicas, RouteTable, build_routes
 from tests.e2e.pebble import write_certificate
 from tests.unit.http.client import ClientConnection, ClientResponse
 from tests.unit.ingress.replicas import Answer, Field, Ports, table_of, target_of
@@ -62,7 +62,7 @@ async def site_of(folder: Path, answer: Answer = tell_scheme, **limits: Any) -> 
     upstreams = Ports()
     ingress = Ingress(IngressConfig(http=HttpLimits(**limits)), upstreams, random.Random(7))
     plain, secure = [(await trio.open_tcp_listeners(0, host="127.0.0.1"))[0] for _ in range(2)]
-    hosts = {SECURE: Asked("web", b"", has_https=True), PLAIN: Asked("web", b"")}
+    hosts = {SECURE: AppMatch("web", b"", has_https=True), PLAIN: AppMatch("web", b"")}
     ingress.set_names(PublicNames(hosts, ("apps.example.com",), 443, known_challenge))
     ingress.set_routes(table_of(target_of("web-1")))
     async with trio.open_nursery() as nursery:
@@ -182,6 +182,6 @@ async def test_a_worker_gets_a_404_that_says_so(tmp_path: Path) -> None:
 def test_an_app_that_becomes_a_worker_is_served_by_its_web_replicas_until_they_stop() -> None:
     apps = {"web": replace(APPS["web"], current=2)}
     placed = {"web-1": assignment("web-1", A), "web-2": replace(assignment("web-2", A), release=2)}
-    nodes = {A: NodeSeen((report("web-1"), report("web-2")), False)}
+    nodes = {A: ReportedReplicas((report("web-1"), report("web-2")), False)}
     route = build_routes(apps, placed, nodes, {("web", 2)}).apps["web"]
     assert ([target.replica_id for target in route.ready], route.is_worker) == (["web-1"], True)

@@ -10,7 +10,7 @@ import pytest
 from consensus.ledger.records import App, Assignment, ReleaseState
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
-from scheduler.ingress.routes import Asked, NodeSeen, Redirect, build_routes, find_app
+from scheduler.ingress.routes import AppMatch, Redirect, ReportedReplicas, build_routes, find_app
 
 A, B = NodeId("a"), NodeId("b")
 APPS = {"web": App("web", 1, 0, 2, ReleaseState.STABLE, "", 0, 3)}
@@ -26,12 +26,12 @@ def report(
     return ReplicaReport(replica, "web", 1, index, health, port, 0, "")
 
 
-def ready(assignments: dict[str, Assignment], nodes: dict[NodeId, NodeSeen]) -> list[str]:
+def ready(assignments: dict[str, Assignment], nodes: dict[NodeId, ReportedReplicas]) -> list[str]:
     return [target.replica_id for target in build_routes(APPS, assignments, nodes).apps["web"].ready]
 
 
 def test_a_replica_is_ready_when_it_is_assigned_and_reported_healthy() -> None:
-    nodes = {A: NodeSeen((report("web-1"),), False), B: NodeSeen((report("web-2"),), False)}
+    nodes = {A: ReportedReplicas((report("web-1"),), False), B: ReportedReplicas((report("web-2"),), False)}
     both = {"web-1": assignment("web-1", A), "web-2": assignment("web-2", B)}
     assert ready(both, nodes) == ["web-1", "web-2"]
     assert ready({"web-1": both["web-1"]}, nodes) == ["web-1"], "an unassigned replica gets nothing new"
@@ -66,7 +66,7 @@ def test_a_table_looks_at_each_assignment_once_however_many_apps_there_are() -> 
     ],
 )
 def test_a_replica_is_waited_for_while_its_report_says_anything_else(told: ReplicaReport) -> None:
-    route = build_routes(APPS, {"web-1": assignment("web-1", A)}, {A: NodeSeen((told,), False)}).apps["web"]
+    route = build_routes(APPS, {"web-1": assignment("web-1", A)}, {A: ReportedReplicas((told,), False)}).apps["web"]
     assert (route.ready, route.waiting) == ((), 1)
 
 
@@ -85,30 +85,32 @@ def test_a_replica_is_coming_while_it_starts_or_was_not_heard_of_yet(
     told: tuple[ReplicaReport, ...], coming: int
 ) -> None:
     placed = {"web-1": assignment("web-1", A)}
-    assert build_routes(APPS, placed, {A: NodeSeen(told, False)}).apps["web"].coming == coming
+    assert build_routes(APPS, placed, {A: ReportedReplicas(told, False)}).apps["web"].coming == coming
     assert build_routes(APPS, placed, {}).apps["web"].coming == 0, "nothing comes from a node that is down"
 
 
 def test_a_replica_reported_by_another_node_than_its_own_is_not_ready() -> None:
-    assert ready({"web-1": assignment("web-1", A)}, {B: NodeSeen((report("web-1"),), False)}) == []
+    assert ready({"web-1": assignment("web-1", A)}, {B: ReportedReplicas((report("web-1"),), False)}) == []
 
 
 def test_replicas_of_suspected_nodes_are_kept_apart() -> None:
-    route = build_routes(APPS, {"web-1": assignment("web-1", A)}, {A: NodeSeen((report("web-1"),), True)}).apps["web"]
+    route = build_routes(APPS, {"web-1": assignment("web-1", A)}, {A: ReportedReplicas((report("web-1"),), True)}).apps[
+        "web"
+    ]
     assert (len(route.ready), len(route.suspected)) == (0, 1)
 
 
 @pytest.mark.parametrize(
     ("host", "path", "found"),
     [
-        ("web.localhost", "/x", Asked("web", b"")),
-        ("WEB.localhost:6781", "/x", Asked("web", b"")),
-        ("web.localhost.", "/x", Asked("web", b"")),
-        ("web.apps.test", "/", Asked("web", b"")),
-        ("web.localhost", "/apps/other/", Asked("web", b"")),
-        ("127.0.0.1:6781", "/apps/web/", Asked("web", b"/apps/web")),
-        ("[::1]:6781", "/apps/web/a/b", Asked("web", b"/apps/web")),
-        ("", "/apps/web/a", Asked("web", b"/apps/web")),
+        ("web.localhost", "/x", AppMatch("web", b"")),
+        ("WEB.localhost:6781", "/x", AppMatch("web", b"")),
+        ("web.localhost.", "/x", AppMatch("web", b"")),
+        ("web.apps.test", "/", AppMatch("web", b"")),
+        ("web.localhost", "/apps/other/", AppMatch("web", b"")),
+        ("127.0.0.1:6781", "/apps/web/", AppMatch("web", b"/apps/web")),
+        ("[::1]:6781", "/apps/web/a/b", AppMatch("web", b"/apps/web")),
+        ("", "/apps/web/a", AppMatch("web", b"/apps/web")),
         ("localhost", "/apps/web", Redirect(b"/apps/web/")),
         ("localhost", "/", None),
         ("a.b.localhost", "/", None),

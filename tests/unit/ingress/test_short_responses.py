@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from mesh.http import relay
-from scheduler.ingress.accounts import End
+from scheduler.ingress.request_log import End
 from tests.unit.ingress.replicas import field_of, read_request, table_of, target_of
 
 ONE, TWO = target_of("web-1"), target_of("web-2")

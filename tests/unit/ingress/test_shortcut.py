@@ -17,9 +17,9 @@ from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS
 from mesh.http.messages import HttpRefused, ResponseHead, Signal
 from mesh.http.reactor import EPOLL
-from scheduler.ingress import balance, shortcut
-from scheduler.ingress.accounts import End
-from scheduler.ingress.shortcut import ANSWER_BYTES_MAX, Taken
+from scheduler.ingress import balance, fast_path
+from scheduler.ingress.fast_path import ANSWER_BYTES_MAX, FastPathRequest
+from scheduler.ingress.request_log import End
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import Field, field_of, read_request, table_of, target_of
 from tests.unit.ingress.test_ingress import tell
@@ -33,16 +33,16 @@ GET = b"GET /x?y=1 HTTP/1.1\r\nHost: web.localhost\r\n\r\n"
 
 
 @pytest.fixture
-def taken(monkeypatch: pytest.MonkeyPatch) -> list[Taken]:
+def taken(monkeypatch: pytest.MonkeyPatch) -> list[FastPathRequest]:
     """The requests that took the shortcut."""
-    seen: list[Taken] = []
+    seen: list[FastPathRequest] = []
 
-    class Seen(Taken):
+    class Seen(FastPathRequest):
         def __init__(self, *args: object) -> None:
             super().__init__(*args)  # type: ignore[arg-type]
             seen.append(self)
 
-    monkeypatch.setattr(shortcut, "Taken", Seen)
+    monkeypatch.setattr(fast_path, "FastPathRequest", Seen)
     return seen
 
 
@@ -104,7 +104,7 @@ def answering(*answers: Sequence[bytes]):  # type: ignore[no-untyped-def]
     ],
 )  # fmt: skip
 async def test_every_kind_of_answer_comes_through(
-    taken: list[Taken], pieces: list[bytes], answer: tuple[int, bytes | None]
+    taken: list[FastPathRequest], pieces: list[bytes], answer: tuple[int, bytes | None]
 ) -> None:
     async with field_of() as field:
         await field.raw_replica(ONE, answering([PLAIN], pieces, [PLAIN]))
@@ -139,7 +139,7 @@ HEADS = {
 
 
 @pytest.mark.parametrize("head", HEADS.values(), ids=HEADS.keys())
-async def test_a_request_is_answered_as_on_a_new_connection(taken: list[Taken], head: bytes) -> None:
+async def test_a_request_is_answered_as_on_a_new_connection(taken: list[FastPathRequest], head: bytes) -> None:
     async with field_of() as field:
         await field.replica(ONE, tell)
         field.ingress.set_routes(table_of(ONE))
@@ -153,7 +153,7 @@ async def test_a_request_is_answered_as_on_a_new_connection(taken: list[Taken], 
     assert len(taken) == (head in (HEADS["plain"], HEADS["absolute"], HEADS["by-path"], HEADS["forged"]))
 
 
-async def test_requests_sent_at_once_are_answered_in_order(taken: list[Taken]) -> None:
+async def test_requests_sent_at_once_are_answered_in_order(taken: list[FastPathRequest]) -> None:
     go_on = trio.Event()
 
     async def hold_the_first(exchange: Exchange) -> None:
@@ -177,7 +177,7 @@ async def test_requests_sent_at_once_are_answered_in_order(taken: list[Taken]) -
         assert re.findall(rb'"/(\d)\?', told) == [b"1", b"2", b"3"]
 
 
-async def test_a_connection_that_ends_under_a_request_is_replaced(taken: list[Taken]) -> None:
+async def test_a_connection_that_ends_under_a_request_is_replaced(taken: list[FastPathRequest]) -> None:
     connections = []
 
     async def one_request_only(stream: trio.SocketStream) -> None:
@@ -213,7 +213,7 @@ async def test_a_connection_that_was_closed_at_rest_is_not_taken() -> None:
 
 @pytest.mark.parametrize("how", ["left", "drained", "cancelled", "rerouted"])
 async def test_what_happens_while_the_replica_thinks(
-    taken: list[Taken], monkeypatch: pytest.MonkeyPatch, how: str
+    taken: list[FastPathRequest], monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     """A client that leaves frees the replica; who drains answers first; an ingress that ends leaves nothing open."""
     monkeypatch.setattr("mesh.http.connection.SHORTCUT_S", 0.01)

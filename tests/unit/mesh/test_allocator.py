@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from mesh.loop.allocator import GROWN_BYTES, Tidier, unfilled
+from mesh.loop.allocator import GROWN_BYTES, HeapTrimmer, unfilled
 
 MIB = 1 << 20
 LOOK_S = 10.0
@@ -18,7 +18,7 @@ class Process:
 
     def __init__(self) -> None:
         self.used, self.freed, self.spent_s, self.given = 40 * MIB, MIB, 3.0, 0
-        self.tidier = Tidier(lambda: self.used, lambda: self.spent_s, self.give_back)
+        self.tidier = HeapTrimmer(lambda: self.used, lambda: self.spent_s, self.give_back)
 
     def give_back(self) -> None:
         self.given += 1

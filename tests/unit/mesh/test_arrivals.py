@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from mesh.loop.clock import NodeClock
-from mesh.loop.poller import Arrivals
+from mesh.loop.poller import DirectPoller
 
 
 @contextmanager
@@ -25,7 +25,7 @@ def pipe() -> Iterator[tuple[int, int]]:
             os.close(end)
 
 
-def arrivals() -> Arrivals:
+def arrivals() -> DirectPoller:
     clock = trio.lowlevel.current_clock()
     assert isinstance(clock, NodeClock) and clock.arrivals is not None, "this trio keeps its epoll set elsewhere"
     return clock.arrivals

@@ -14,9 +14,9 @@ from mesh.security.handshake_limits import (
     FAILED_S,
     PLACES_A_SECOND,
     HandshakeLimits,
-    Place,
+    HandshakeSlot,
     Progress,
-    Repute,
+    Reputation,
     UnauthenticatedBudget,
 )
 
@@ -27,7 +27,7 @@ MEMBER = NodeId("m" * 26)
 MANY = [f"10.0.{number >> 8}.{number & 255}" for number in range(1000)]
 
 
-def placed(budget: UnauthenticatedBudget, address: str) -> Place:
+def placed(budget: UnauthenticatedBudget, address: str) -> HandshakeSlot:
     place = budget.enter(address)
     assert place is not None
     return place
@@ -105,9 +105,9 @@ async def test_those_who_failed_get_few_handshakes_until_that_is_forgotten() -> 
     budget = UnauthenticatedBudget(LIMITS)
     for address in MANY[:50]:
         budget.leave(placed(budget, address))
-    assert flood(budget, MANY[:50]) <= LIMITS.total_max + PLACES_A_SECOND[Repute.FAILED] + 1
+    assert flood(budget, MANY[:50]) <= LIMITS.total_max + PLACES_A_SECOND[Reputation.FAILED] + 1
     await trio.sleep(FAILED_S)
-    assert flood(budget, MANY[:50]) > LIMITS.total_max + PLACES_A_SECOND[Repute.FAILED] + 1
+    assert flood(budget, MANY[:50]) > LIMITS.total_max + PLACES_A_SECOND[Reputation.FAILED] + 1
 
 
 async def test_ever_new_addresses_take_no_place_of_a_member_until_it_is_removed() -> None:

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.link.bulk_work import ROOMS_MAX, Rooms, bulk_turn, shared_rooms
+from mesh.link.bulk_work import ROOMS_MAX, BufferPool, bulk_turn, shared_rooms
 from mesh.loop import clock
 
 
@@ -44,7 +44,7 @@ def test_what_is_urgent_has_its_time_between_large_messages(run: Callable[..., o
 
 
 def test_room_that_was_given_back_is_used_again_and_never_by_two() -> None:
-    rooms = Rooms()
+    rooms = BufferPool()
     taken = [rooms.take(100_000) for _ in range(ROOMS_MAX + 1)]
     for room in taken:
         rooms.give_back(room)

@@ -15,9 +15,9 @@ import trio.testing
 
 from mesh.errors import DeadlineError, FreecloudError, MissingError, OutcomeUnknown, RefusedError, UnreachableError
 from mesh.link import bulk_pool
-from mesh.link.bulk_conn import CALL_BYTES_MAX, BulkLine, begin_line, call_head
+from mesh.link.bulk_conn import CALL_BYTES_MAX, BulkConnection, begin_line, call_head
 from mesh.link.methods import ANSWER, FAILURE, FOREVER
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.rpc import bulk_server
 from mesh.rpc.server import Caller
 from mesh.security.tls import ALPN_BULK, ALPN_MESH, TlsContexts, TlsStream
@@ -91,11 +91,11 @@ async def by_hand(node: Node, other: Node, protocol: str = ALPN_BULK) -> TlsStre
     return OPENED[-1]
 
 
-async def line_by_hand(node: Node, other: Node) -> BulkLine:
+async def line_by_hand(node: Node, other: Node) -> BulkConnection:
     return await begin_line(await by_hand(node, other), other.identity.certificate, node.boot_nonce)
 
 
-async def ends(line: BulkLine) -> None:
+async def ends(line: BulkConnection) -> None:
     """The peer closes it, and says nothing more."""
     with trio.fail_after(10):
         try:
@@ -251,7 +251,7 @@ async def test_a_crowd_of_large_answers_without_lines_waits_and_is_not_refused(t
 
 async def test_without_lines_large_calls_wait_for_those_of_their_own_kind_alone(tmp_path: Path) -> None:
     fetch = replace(LARGE, name="test.fetch", answers_at_length=True)
-    stuck, urgent = replace(LARGE, name="test.stuck"), replace(LARGE, name="test.urgent", lane=Lane.CONTROL)
+    stuck, urgent = replace(LARGE, name="test.stuck"), replace(LARGE, name="test.urgent", lane=Priority.CONTROL)
     begun: list[Bytes] = []
 
     async def stay(caller: Caller, request: Bytes) -> Bytes:

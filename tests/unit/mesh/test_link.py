@@ -12,13 +12,13 @@ import trio.testing
 
 from mesh.errors import DeadlineError, OutcomeUnknown, RefusedError
 from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
-from mesh.link.hello import Greeted, Hello
+from mesh.link.hello import Hello, HelloResult
 from mesh.link.link import Link, LinkOver
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import FAILURE, RPC, Call, rebuilt
 from mesh.link.mux_events import MuxConfig
-from mesh.link.priorities import Lane
-from mesh.link.unary import Question, Questions
+from mesh.link.priorities import Priority
+from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.batch import Batch
 from mesh.names import MeshId, NodeId
 from mesh.rpc.client import call_on
@@ -90,10 +90,10 @@ class End:
     async def serve_stream(self, link: Link, stream: MuxStream) -> None:
         await self.server.serve(self.trust, link.hello.node_id, stream)
 
-    def take_notice(self, peer: Caller, lane: Lane, payload: bytes) -> None:
+    def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
         self.server.take_notice(self.trust, peer, lane, payload)
 
-    def take_question(self, peer: Caller, questions: Questions, question: Question) -> None:
+    def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
         self.server.take_question(self.trust, peer, questions, question)
 
     def link_retired(self, link: Link) -> None:
@@ -113,7 +113,7 @@ def link_pair() -> tuple[End, End]:
         trio.testing.memory_stream_pair(), (HERE, THERE), (THERE, HERE), (True, False), strict=True
     ):
         memory = MemoryStream(stream)
-        greeted = Greeted(hello(peer), FrameDecoder(), [])
+        greeted = HelloResult(hello(peer), FrameDecoder(), [])
         link = Link(memory, certificate=b"", greeted=greeted, dialled=dialled, config=MuxConfig(), batch=Batch())
         ends.append(End(node_id, memory, link))
     return ends[0], ends[1]
@@ -226,11 +226,11 @@ async def test_an_answer_that_was_sent_before_the_peer_closed_is_still_read() ->
         nursery.start_soon(here.run)
         nursery.start_soon(there.run)
         await trio.testing.wait_all_tasks_blocked()
-        stream = here.link.open_stream(Lane.CONTROL, RPC.encode(Call(ECHO.name, 1000)))
+        stream = here.link.open_stream(Priority.CONTROL, RPC.encode(Call(ECHO.name, 1000)))
         await stream.send(ECHO.codec.encode(Text("x")), end=True)
         await trio.testing.wait_all_tasks_blocked()
         here.stream.send_broken = True
-        here.link.notify(Lane.CONSENSUS, BEAT.encode_notice(Text("cannot be sent")))
+        here.link.notify(Priority.CONSENSUS, BEAT.encode_notice(Text("cannot be sent")))
         await trio.testing.wait_all_tasks_blocked()
         assert here.over is None
         assert await stream.receive(1000) == b"\0" + ECHO.codec.encode(Text("x"))
@@ -254,7 +254,7 @@ async def test_a_link_that_is_stopped_breaks_its_streams_and_closes_its_connecti
     async with trio.open_nursery() as nursery:
         nursery.start_soon(here.run)
         await trio.testing.wait_all_tasks_blocked()
-        stream = here.link.open_stream(Lane.BULK, b"")
+        stream = here.link.open_stream(Priority.BULK, b"")
         nursery.cancel_scope.cancel()
     with pytest.raises(StreamBroken):
         await stream.receive(10)
@@ -299,7 +299,7 @@ async def test_a_unary_call_without_a_deadline_does_not_keep_a_handler_for_ever(
 @pytest.mark.autojump
 async def test_a_refusal_reaches_a_caller_whose_request_is_still_on_its_way() -> None:
     here, there = link_pair()
-    large = type(LARGE)(VOTER_ECHO.name, Bytes, Bytes, LARGE.codec, VOTER_ECHO.role, Lane.CONTROL, VOTER_ECHO.shape)
+    large = type(LARGE)(VOTER_ECHO.name, Bytes, Bytes, LARGE.codec, VOTER_ECHO.role, Priority.CONTROL, VOTER_ECHO.shape)
     there.server.register(VOTER_ECHO, echo)
     async with trio.open_nursery() as nursery:
         for end in (here, there):

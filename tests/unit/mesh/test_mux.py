@@ -25,7 +25,7 @@ from mesh.link.mux_events import (
     LinkEnd,
     MuxConfig,
     MuxEvent,
-    NoticeReceived,
+    OneWayReceived,
     PeerRetired,
     ResetReason,
     StreamData,
@@ -33,7 +33,7 @@ from mesh.link.mux_events import (
     StreamReset,
     StreamWritable,
 )
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 
 EVERYTHING = 1 << 30
 FULL_WINDOWS = MuxConfig(first_window_bytes=256 * 1024)
@@ -75,23 +75,23 @@ def received(events: Iterable[MuxEvent], stream: int) -> bytes:
 
 def test_a_heartbeat_goes_ahead_of_all_bulk_that_was_not_handed_to_the_kernel_yet() -> None:
     pair = Pair()
-    bulk = pair.here.open_stream(Lane.BULK, b"bundle")
+    bulk = pair.here.open_stream(Priority.BULK, b"bundle")
     pair.here.send(bulk, bytes(MESSAGE_BYTES_MAX))
-    pair.here.notice(Lane.BULK, bytes(MESSAGE_BYTES_MAX))
+    pair.here.notice(Priority.BULK, bytes(MESSAGE_BYTES_MAX))
     first = frames_of(pair.here.take_frames(32 * 1024))
     assert kinds(first)[0] == "NOTICE" and len(first) <= 3  # a little, then the kernel takes it
-    control = pair.here.open_stream(Lane.CONTROL, b"call")
+    control = pair.here.open_stream(Priority.CONTROL, b"call")
     pair.here.send(control, b"request", end=True)
-    pair.here.notice(Lane.CONSENSUS, b"heartbeat")
+    pair.here.notice(Priority.CONSENSUS, b"heartbeat")
     after = frames_of(pair.here.take_frames(32 * 1024))
     assert kinds(after)[:3] == ["NOTICE", "OPEN", "DATA"]
     assert [frame.payload for frame in after[:3]] == [b"heartbeat", b"call", b"request"]
-    assert after[3].flags & 0x03 == Lane.BULK
+    assert after[3].flags & 0x03 == Priority.BULK
 
 
 def test_every_frame_fits_one_tls_record_and_a_large_message_is_cut() -> None:
     pair = Pair(MuxConfig(first_window_bytes=EVERYTHING, stream_window_bytes=EVERYTHING, lane_window_bytes=EVERYTHING))
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, b"m" * 100_000, end=True)
     raw = pair.here.take_frames(EVERYTHING)
     frames = frames_of(raw)
@@ -107,7 +107,7 @@ def test_every_frame_fits_one_tls_record_and_a_large_message_is_cut() -> None:
 
 def test_streams_of_a_lane_take_turns() -> None:
     pair = Pair()
-    streams = [pair.here.open_stream(Lane.BULK, b"") for _ in range(3)]
+    streams = [pair.here.open_stream(Priority.BULK, b"") for _ in range(3)]
     for stream in streams:
         pair.here.send(stream, bytes(3 * PAYLOAD_BYTES_MAX))
     order = [frame.stream for frame in frames_of(pair.here.take_frames(EVERYTHING)) if frame.kind == FrameKind.DATA]
@@ -116,8 +116,8 @@ def test_streams_of_a_lane_take_turns() -> None:
 
 def test_a_stream_stops_at_its_window_and_goes_on_when_its_reader_has_consumed() -> None:
     pair = Pair(FULL_WINDOWS)
-    stream = pair.here.open_stream(Lane.BULK, b"")
-    other = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
+    other = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, bytes(400 * 1024))
     pair.here.send(other, b"unhindered")
     pair.settle()
@@ -148,7 +148,7 @@ def test_the_window_of_a_stream_that_is_read_grows_with_each_round() -> None:
             pair.carry(pair.there, pair.here)
         return [size // 1024 for size in found]
 
-    first, second, third = (pair.here.open_stream(Lane.BULK, b"") for _ in range(3))
+    first, second, third = (pair.here.open_stream(Priority.BULK, b"") for _ in range(3))
     assert rounds(first) == [32, 64, 128, 256, 256, 256]
     assert rounds(second) == [32, 64, 128, 208, 208, 208]  # the lane's streams have no more to grow by
     pair.there.reset(first, ResetReason.CANCELLED)
@@ -158,7 +158,7 @@ def test_the_window_of_a_stream_that_is_read_grows_with_each_round() -> None:
 def test_a_sparing_window_is_as_wide_as_its_reader_is_quick() -> None:
     """What waits for a helper's second link, waits in front of what is urgent on the link that it carries."""
     pair = Pair()
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.carry(pair.here, pair.there)
     pair.there.spare(stream)
     pair.here.send(stream, bytes(4 * 1024 * 1024))
@@ -179,10 +179,10 @@ def test_streams_that_nobody_reads_hold_up_no_other_of_their_lane() -> None:
     """Else sixteen clients that stop reading would keep a node's apps, logs and sources from everybody."""
     pair = Pair()
     for _ in range(max(STREAMS_OF_LANE.values()) - 1):
-        pair.here.send(pair.here.open_stream(Lane.BULK, b""), bytes(300 * 1024))
+        pair.here.send(pair.here.open_stream(Priority.BULK, b""), bytes(300 * 1024))
     pair.settle()
     pair.events()
-    another = pair.here.open_stream(Lane.BULK, b"")
+    another = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(another, b"passes")
     pair.settle()
     _, events = pair.events()
@@ -191,13 +191,13 @@ def test_streams_that_nobody_reads_hold_up_no_other_of_their_lane() -> None:
 
 def test_unread_bulk_fills_its_lane_and_no_other() -> None:
     pair = Pair(SMALL_LANES)
-    bulk = [pair.here.open_stream(Lane.BULK, b"") for _ in range(20)]
+    bulk = [pair.here.open_stream(Priority.BULK, b"") for _ in range(20)]
     for stream in bulk:
         pair.here.send(stream, bytes(256 * 1024))
     pair.settle()
     _, events = pair.events()
     assert sum(len(received(events, stream)) for stream in bulk) == 4 * 1024 * 1024
-    control = pair.here.open_stream(Lane.CONTROL, b"")
+    control = pair.here.open_stream(Priority.CONTROL, b"")
     pair.here.send(control, b"passes")
     pair.settle()
     _, more = pair.events()
@@ -211,25 +211,25 @@ def test_unread_bulk_fills_its_lane_and_no_other() -> None:
 
 def test_a_peer_that_overruns_a_window_loses_the_link() -> None:
     mux = Mux(FULL_WINDOWS, dialled=False, now=0.0)
-    mux.receive(0.0, Frame(FrameKind.OPEN, Lane.BULK, 1, b""))
+    mux.receive(0.0, Frame(FrameKind.OPEN, Priority.BULK, 1, b""))
     for _ in range(16):
-        mux.receive(0.0, Frame(FrameKind.DATA, Lane.BULK, 1, bytes(PAYLOAD_BYTES_MAX)))
+        mux.receive(0.0, Frame(FrameKind.DATA, Priority.BULK, 1, bytes(PAYLOAD_BYTES_MAX)))
     with pytest.raises(ProtocolError, match="window"):
-        mux.receive(0.0, Frame(FrameKind.DATA, Lane.BULK, 1, bytes(PAYLOAD_BYTES_MAX)))
+        mux.receive(0.0, Frame(FrameKind.DATA, Priority.BULK, 1, bytes(PAYLOAD_BYTES_MAX)))
 
 
 def test_credit_beyond_the_largest_window_is_refused() -> None:
     for stream in (0, 1):
         mux = Mux(FULL_WINDOWS, dialled=True, now=0.0)
-        mux.open_stream(Lane.BULK, b"")
+        mux.open_stream(Priority.BULK, b"")
         with pytest.raises(ProtocolError, match="acknowledged more than was sent"):
-            mux.receive(0.0, Frame(FrameKind.WINDOW, Lane.BULK, stream, (1).to_bytes(4, "big")))
+            mux.receive(0.0, Frame(FrameKind.WINDOW, Priority.BULK, stream, (1).to_bytes(4, "big")))
 
 
 def test_a_lanes_window_survives_streams_that_were_reset_with_bytes_under_way() -> None:
     pair = Pair(SMALL_LANES)
     for _ in range(100):  # 100 × 200 KiB would use up the lane five times over
-        stream = pair.here.open_stream(Lane.BULK, b"")
+        stream = pair.here.open_stream(Priority.BULK, b"")
         pair.here.send(stream, bytes(200 * 1024))
         frames = frames_of(pair.here.take_frames(EVERYTHING))
         for frame in frames[:5]:
@@ -240,7 +240,7 @@ def test_a_lanes_window_survives_streams_that_were_reset_with_bytes_under_way() 
         pair.settle()
     assert pair.here.statistics().streams == pair.there.statistics().streams == 0
     pair.events()
-    streams = [pair.here.open_stream(Lane.BULK, b"") for _ in range(17)]
+    streams = [pair.here.open_stream(Priority.BULK, b"") for _ in range(17)]
     for stream in streams:
         pair.here.send(stream, bytes(256 * 1024))
     pair.settle()
@@ -252,20 +252,20 @@ def test_a_lanes_window_survives_streams_that_were_reset_with_bytes_under_way() 
 
 def test_a_stream_is_forgotten_when_both_sides_have_ended() -> None:
     pair = Pair()
-    stream = pair.here.open_stream(Lane.CONTROL, b"call")
+    stream = pair.here.open_stream(Priority.CONTROL, b"call")
     pair.here.send(stream, b"request", end=True)
     pair.settle()
     pair.there.send(stream, b"answer", end=True)
     pair.settle()
     here, there = pair.events()
-    assert there == [StreamOpened(stream, Lane.CONTROL, b"call"), StreamData(stream, b"request", False, True)]
+    assert there == [StreamOpened(stream, Priority.CONTROL, b"call"), StreamData(stream, b"request", False, True)]
     assert here == [StreamData(stream, b"answer", False, True)]
     assert pair.here.statistics().streams == pair.there.statistics().streams == 0
 
 
 def test_a_reset_drops_what_is_queued_and_is_told_to_the_other_side_once() -> None:
     pair = Pair()
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, bytes(1024 * 1024))
     pair.settle()
     pair.events()
@@ -280,7 +280,7 @@ def test_a_reset_drops_what_is_queued_and_is_told_to_the_other_side_once() -> No
 
 def test_finishing_lets_what_is_queued_leave_first() -> None:
     pair = Pair()
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, b"last words", end=True)
     pair.here.finish(stream)
     assert kinds(pair.carry(pair.here, pair.there)) == ["OPEN", "DATA", "RESET"]
@@ -291,7 +291,7 @@ def test_finishing_lets_what_is_queued_leave_first() -> None:
 
 def test_what_arrives_for_a_stream_that_is_being_finished_is_dropped_and_credited() -> None:
     pair = Pair(FULL_WINDOWS)
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, bytes(300 * 1024), end=True)  # more than its window: it waits for the reader
     pair.settle()
     pair.here.finish(stream)
@@ -309,52 +309,52 @@ def test_what_arrives_for_a_stream_that_is_being_finished_is_dropped_and_credite
 def test_a_stream_over_the_limit_is_refused_and_the_link_goes_on() -> None:
     config = MuxConfig(streams_max=2)
     pair = Pair(config)
-    first, second = pair.here.open_stream(Lane.BULK, b""), pair.here.open_stream(Lane.BULK, b"")
+    first, second = pair.here.open_stream(Priority.BULK, b""), pair.here.open_stream(Priority.BULK, b"")
     with pytest.raises(ExhaustedError):
-        pair.here.open_stream(Lane.BULK, b"")
+        pair.here.open_stream(Priority.BULK, b"")
     for number in (first, second, second + 2):
-        pair.there.receive(0.0, Frame(FrameKind.OPEN, Lane.BULK, number, b""))
+        pair.there.receive(0.0, Frame(FrameKind.OPEN, Priority.BULK, number, b""))
     assert kinds(frames_of(pair.there.take_frames(EVERYTHING))) == ["RESET"]
     assert pair.there.statistics().streams == 2
 
 
 def test_a_lane_takes_so_many_notices_and_no_more() -> None:
     mux = Mux(MuxConfig(notices_max=3, notice_bytes_max=100), dialled=True, now=0.0)
-    assert [mux.notice(Lane.CONTROL, b"x") for _ in range(4)] == [True, True, True, False]
-    assert mux.notice(Lane.CONSENSUS, b"x" * 60)
-    assert not mux.notice(Lane.CONSENSUS, b"x" * 60)
+    assert [mux.notice(Priority.CONTROL, b"x") for _ in range(4)] == [True, True, True, False]
+    assert mux.notice(Priority.CONSENSUS, b"x" * 60)
+    assert not mux.notice(Priority.CONSENSUS, b"x" * 60)
     assert len(frames_of(mux.take_frames(EVERYTHING))) == 4
-    assert mux.notice(Lane.CONTROL, b"x")
+    assert mux.notice(Priority.CONTROL, b"x")
 
 
 def test_a_large_notice_is_put_together_and_yields_to_a_more_urgent_lane() -> None:
     pair = Pair()
-    pair.here.notice(Lane.BULK, b"b" * 50_000)
+    pair.here.notice(Priority.BULK, b"b" * 50_000)
     pair.carry(pair.here, pair.there, bytes_max=20_000)
-    pair.here.notice(Lane.CONSENSUS, b"c" * 50_000)
+    pair.here.notice(Priority.CONSENSUS, b"c" * 50_000)
     pair.settle()
     _, there = pair.events()
-    assert there == [NoticeReceived(Lane.CONSENSUS, b"c" * 50_000), NoticeReceived(Lane.BULK, b"b" * 50_000)]
+    assert there == [OneWayReceived(Priority.CONSENSUS, b"c" * 50_000), OneWayReceived(Priority.BULK, b"b" * 50_000)]
 
 
 def test_a_notice_without_end_is_refused() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     with pytest.raises(ProtocolError, match="incoming message too large"):
         for _ in range(100):
-            mux.receive(0.0, Frame(FrameKind.NOTICE, Lane.BULK | 0x10, 0, bytes(PAYLOAD_BYTES_MAX)))
+            mux.receive(0.0, Frame(FrameKind.NOTICE, Priority.BULK | 0x10, 0, bytes(PAYLOAD_BYTES_MAX)))
 
 
 @pytest.mark.parametrize(
     "frames",
     [
-        [Frame(FrameKind.OPEN, Lane.BULK, 2, b"")],  # our numbers
-        [Frame(FrameKind.OPEN, Lane.BULK, 1, b""), Frame(FrameKind.OPEN, Lane.BULK, 1, b"")],
+        [Frame(FrameKind.OPEN, Priority.BULK, 2, b"")],  # our numbers
+        [Frame(FrameKind.OPEN, Priority.BULK, 1, b""), Frame(FrameKind.OPEN, Priority.BULK, 1, b"")],
         [
-            Frame(FrameKind.OPEN, Lane.BULK, 1, b""),
-            Frame(FrameKind.DATA, Lane.BULK | END, 1, b""),
-            Frame(FrameKind.DATA, Lane.BULK, 1, b"x"),
+            Frame(FrameKind.OPEN, Priority.BULK, 1, b""),
+            Frame(FrameKind.DATA, Priority.BULK | END, 1, b""),
+            Frame(FrameKind.DATA, Priority.BULK, 1, b"x"),
         ],
-        [Frame(FrameKind.OPEN, Lane.BULK, 1, b""), Frame(FrameKind.DATA, Lane.CONTROL, 1, b"x")],
+        [Frame(FrameKind.OPEN, Priority.BULK, 1, b""), Frame(FrameKind.DATA, Priority.CONTROL, 1, b"x")],
         [Frame(FrameKind.HELLO, 0, 0, b"x")],
     ],
 )
@@ -368,7 +368,7 @@ def test_frames_out_of_place_are_the_peers_fault(frames: list[Frame]) -> None:
 def test_a_peer_that_makes_us_answer_and_never_reads_loses_the_link() -> None:
     mux = Mux(MuxConfig(urgent_frames_max=10, streams_max=0), dialled=False, now=0.0)
     for number in range(1, 101, 2):
-        mux.receive(0.0, Frame(FrameKind.OPEN, Lane.BULK, number, b""))
+        mux.receive(0.0, Frame(FrameKind.OPEN, Priority.BULK, number, b""))
         mux.receive(0.0, Frame(FrameKind.PING, 0, 0, bytes(8)))
     assert mux.take_events() == (CloseWanted(LinkEnd.FLOODED),)
     assert len(frames_of(mux.take_frames(EVERYTHING))) == 11  # ten refusals and one pong
@@ -414,7 +414,7 @@ def test_a_silent_peer_is_asked_and_then_called_dead() -> None:
 def test_any_byte_keeps_the_link() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     for second in range(100):
-        mux.receive(float(second), Frame(FrameKind.NOTICE, Lane.CONSENSUS, 0, b"x"))
+        mux.receive(float(second), Frame(FrameKind.NOTICE, Priority.CONSENSUS, 0, b"x"))
         mux.tick(float(second))
     assert [event for event in mux.take_events() if isinstance(event, CloseWanted)] == []
 
@@ -422,7 +422,7 @@ def test_any_byte_keeps_the_link() -> None:
 def pings_while_hearing_notices(mux: Mux, seconds: range) -> list[tuple[int, bytes]]:
     sent = []
     for second in seconds:
-        mux.receive(float(second), Frame(FrameKind.NOTICE, Lane.CONSENSUS, 0, b"x"))
+        mux.receive(float(second), Frame(FrameKind.NOTICE, Priority.CONSENSUS, 0, b"x"))
         mux.tick(float(second))
         sent += [(second, frame.payload) for frame in frames_of(mux.take_frames(EVERYTHING))]
     return sent
@@ -478,7 +478,7 @@ def test_a_node_that_slept_itself_does_not_call_its_peer_dead_for_it() -> None:
 
 def test_a_retired_link_drains_and_then_wants_to_be_closed_on_both_sides() -> None:
     pair = Pair()
-    stream = pair.here.open_stream(Lane.CONTROL, b"running")
+    stream = pair.here.open_stream(Priority.CONTROL, b"running")
     pair.settle()
     pair.here.retire()
     pair.there.retire()
@@ -487,7 +487,7 @@ def test_a_retired_link_drains_and_then_wants_to_be_closed_on_both_sides() -> No
     assert PeerRetired() in here and PeerRetired() in there
     assert not any(isinstance(event, CloseWanted) for event in here + there)
     with pytest.raises(AssertionError):
-        pair.here.open_stream(Lane.CONTROL, b"new")
+        pair.here.open_stream(Priority.CONTROL, b"new")
     pair.here.send(stream, b"", end=True)
     pair.there.send(stream, b"done", end=True)
     pair.settle()
@@ -497,8 +497,8 @@ def test_a_retired_link_drains_and_then_wants_to_be_closed_on_both_sides() -> No
 
 def test_a_goaway_never_overtakes_a_stream_that_was_opened_before_it() -> None:
     pair = Pair()
-    pair.here.notice(Lane.CONTROL, bytes(100_000))
-    cancelled, kept = pair.here.open_stream(Lane.BULK, b""), pair.here.open_stream(Lane.CONTROL, b"call")
+    pair.here.notice(Priority.CONTROL, bytes(100_000))
+    cancelled, kept = pair.here.open_stream(Priority.BULK, b""), pair.here.open_stream(Priority.CONTROL, b"call")
     pair.here.send(kept, b"request", end=True)
     pair.here.retire()
     pair.there.retire()
@@ -506,14 +506,14 @@ def test_a_goaway_never_overtakes_a_stream_that_was_opened_before_it() -> None:
     pair.here.reset(cancelled, ResetReason.CANCELLED)
     pair.settle()
     here, there = pair.events()
-    opened = StreamOpened(kept, Lane.CONTROL, b"call")
+    opened = StreamOpened(kept, Priority.CONTROL, b"call")
     assert there.index(opened) < there.index(PeerRetired())
     assert not any(isinstance(event, CloseWanted) for event in here + there)
 
 
 def test_whoever_asked_is_told_once_when_the_queue_is_empty() -> None:
     pair = Pair(FULL_WINDOWS)
-    stream = pair.here.open_stream(Lane.BULK, b"")
+    stream = pair.here.open_stream(Priority.BULK, b"")
     pair.here.send(stream, bytes(300 * 1024))
     pair.here.watch_writable(stream)
     pair.settle()
@@ -525,7 +525,7 @@ def test_whoever_asked_is_told_once_when_the_queue_is_empty() -> None:
 
 def test_it_is_known_whether_anything_of_a_call_was_sent() -> None:
     pair = Pair()
-    stream = pair.here.open_stream(Lane.CONTROL, b"")
+    stream = pair.here.open_stream(Priority.CONTROL, b"")
     pair.here.send(stream, b"x", end=True)
     assert not pair.here.was_sent(stream)
     pair.here.take_frames(1)
@@ -537,9 +537,9 @@ def test_the_same_inputs_give_the_same_bytes() -> None:
         pair = Pair()
         sent = b""
         for number in range(10):
-            stream = pair.here.open_stream(Lane(number % 3), b"h%d" % number)
+            stream = pair.here.open_stream(Priority(number % 3), b"h%d" % number)
             pair.here.send(stream, b"x" * number * 1000, end=True)
-            pair.here.notice(Lane((number + 1) % 3), b"n" * number)
+            pair.here.notice(Priority((number + 1) % 3), b"n" * number)
             sent += pair.here.take_frames(5000)
         return sent + pair.here.take_frames(EVERYTHING)
 
@@ -549,7 +549,7 @@ def test_the_same_inputs_give_the_same_bytes() -> None:
 def test_an_urgent_frame_is_not_counted_against_the_lanes() -> None:
     mux = Mux(MuxConfig(), dialled=True, now=0.0)
     mux.receive(0.0, Frame(FrameKind.PING, 0, 0, b"12345678"))
-    mux.notice(Lane.BULK, b"x")
+    mux.notice(Priority.BULK, b"x")
     assert mux.take_frames(EVERYTHING) == encode_frame(FrameKind.PONG, b"12345678") + encode_frame(
-        FrameKind.NOTICE, b"x", flags=Lane.BULK
+        FrameKind.NOTICE, b"x", flags=Priority.BULK
     )

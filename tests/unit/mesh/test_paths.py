@@ -167,7 +167,7 @@ async def test_an_untrusted_node_gets_only_a_handshake_from_a_landing_and_only_a
         landing = await gateway.peers.open_tunnel(home.id, relay.LANDING, other.id.encode(), deadline=soon())
         as_member = TlsContexts(other.identity, other.trust).dial(home.identity.certificate)
         for stream, context in (
-            (relay.BridgedStream(landing), join_context()),
+            (relay.RelayedStream(landing), join_context()),
             (await gateway.peers.open_join_stream(home.id), as_member),
         ):
             async with aclosing(TlsStream(stream, context, server_side=False)) as tls:

@@ -13,17 +13,17 @@ import trio.testing
 from mesh.errors import DeadlineError, ExhaustedError, OutcomeUnknown, ProtocolError, UnreachableError
 from mesh.link.framing import FrameDecoder, FrameKind, encode_frame
 from mesh.link.methods import Method
-from mesh.link.priorities import Lane
+from mesh.link.priorities import Priority
 from mesh.link.unary import ANSWER_BYTES_MAX, QUESTION_BYTES_MAX, UNANSWERED_MAX
 from mesh.loop.batch import Batch
-from mesh.loop.own_thread import OwnThread
+from mesh.loop.dedicated_thread import DedicatedThread
 from mesh.names import Role
 from mesh.rpc.client import call_on
 from mesh.rpc.server import Caller, Shape
 from tests.unit.mesh.methods import BEAT, ECHO, TEST, Text
 from tests.unit.mesh.test_link import End, echo, ended, hang, link_pair
 
-PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Lane.CONTROL, Shape.UNARY, early=True)
+PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, Shape.UNARY, early=True)
 SIZES = [0, 10, QUESTION_BYTES_MAX - 100, ANSWER_BYTES_MAX, QUESTION_BYTES_MAX + 300, 60_000]
 
 
@@ -117,7 +117,7 @@ async def test_a_peer_that_asks_without_end_is_refused_what_is_too_much() -> Non
         await trio.testing.wait_all_tasks_blocked()
         request = ECHO.codec.encode(Text("x"))
         for _ in range(UNANSWERED_MAX + 5):  # more than `call_on` lets anybody ask
-            here.link.questions.put(Lane.CONTROL, ECHO.name_on_the_wire, request, -1, replies.append)
+            here.link.questions.put(Priority.CONTROL, ECHO.name_on_the_wire, request, -1, replies.append)
         await trio.testing.wait_all_tasks_blocked()
         assert len(replies) == 5
         assert all(isinstance(reply, bytes) and ExhaustedError.code.encode() in reply for reply in replies)
@@ -132,14 +132,17 @@ async def test_a_peer_that_asks_without_end_is_refused_what_is_too_much() -> Non
         b"\0\1\0\0",
         b"\0\1" + struct.pack(">IiB", 1, 1000, 3) + b"\xff\xff\xff",
         b"\0\4" + bytes(4),
-        2 * encode_frame(FrameKind.NOTICE, b"\0\1" + struct.pack(">IiB", 1, -1, 9) + b"test.echo", flags=Lane.CONTROL),
+        2
+        * encode_frame(
+            FrameKind.NOTICE, b"\0\1" + struct.pack(">IiB", 1, -1, 9) + b"test.echo", flags=Priority.CONTROL
+        ),
     ],
     ids=["alone", "cut", "no name", "unknown", "twice one number"],
 )
 async def test_nonsense_ends_the_link(notice: bytes) -> None:
     here, there = link_pair()
     here.server.register(ECHO, hang)
-    frames = notice if notice[0] else encode_frame(FrameKind.NOTICE, notice, flags=Lane.CONTROL)
+    frames = notice if notice[0] else encode_frame(FrameKind.NOTICE, notice, flags=Priority.CONTROL)
     async with trio.open_nursery() as nursery:
         start(nursery, here)
         await there.stream.send_all(frames)
@@ -154,7 +157,7 @@ async def test_an_answer_that_nobody_waits_for_is_dropped() -> None:
         start(nursery, here)
         for kind in (2, 3):
             notice = struct.pack(">BBI", 0, kind, 77) + b"\0late"
-            await there.stream.send_all(encode_frame(FrameKind.NOTICE, notice, flags=Lane.CONTROL))
+            await there.stream.send_all(encode_frame(FrameKind.NOTICE, notice, flags=Priority.CONTROL))
         await there.stream.send_all(encode_frame(FrameKind.OPEN, struct.pack(">BBI", 0, 2, 77), stream=2))
         await trio.testing.wait_all_tasks_blocked()
         assert here.over is None
@@ -172,7 +175,7 @@ async def test_an_empty_answer_is_the_peers_fault_and_the_call_is_not_sent_again
         async def answer_nothing() -> None:
             await trio.testing.wait_all_tasks_blocked()
             empty = struct.pack(">BBI", 0, 2, 1)
-            await there.stream.send_all(first + encode_frame(FrameKind.NOTICE, empty, flags=Lane.CONTROL))
+            await there.stream.send_all(first + encode_frame(FrameKind.NOTICE, empty, flags=Priority.CONTROL))
             await trio.testing.wait_all_tasks_blocked()
             sent.extend(frame.kind for frame in FrameDecoder().feed(await there.stream.receive_some(10_000)))
             nursery.cancel_scope.cancel()
@@ -279,9 +282,9 @@ async def test_what_a_dead_link_left_unread_harms_no_other() -> None:
     ask = struct.pack(">BBIi", 0, 1, 7, -1) + PROMPT.name_on_the_wire + PROMPT.codec.encode(Text("x"))
     async with trio.open_nursery() as nursery:
         start(nursery, here, other, honest)
-        await enemy.stream.send_all(encode_frame(FrameKind.NOTICE, ask, flags=Lane.CONTROL))
+        await enemy.stream.send_all(encode_frame(FrameKind.NOTICE, ask, flags=Priority.CONTROL))
         await trio.testing.wait_all_tasks_blocked()
-        bad = encode_frame(FrameKind.NOTICE, b"\0\x09\0\0\0\0", flags=Lane.CONTROL)
+        bad = encode_frame(FrameKind.NOTICE, b"\0\x09\0\0\0\0", flags=Priority.CONTROL)
         await enemy.stream.send_all(bad + encode_frame(FrameKind.OPEN, b"", stream=1))
         await ended(here)
         honest.link.notify(BEAT.lane, BEAT.encode_notice(Text("committed")))
@@ -345,7 +348,7 @@ async def test_an_own_thread_gives_back_results_and_errors_and_ends_what_it_bega
     def fail() -> None:
         raise ValueError("there")
 
-    async with OwnThread("test") as thread:
+    async with DedicatedThread("test") as thread:
         assert await thread.run(lambda: 7) == 7
         with pytest.raises(ValueError, match="there"):
             await thread.run(fail)
@@ -362,7 +365,7 @@ async def test_an_own_thread_passes_on_what_is_routine_and_leaves_a_failure_to_t
         divisor = divisors.pop()
         thread.start(lambda: 1 / divisor)
 
-    async with OwnThread("test") as thread:
+    async with DedicatedThread("test") as thread:
         divide()
         await thread.pass_on(lambda: True, divide)
         assert not divisors

@@ -9,10 +9,10 @@ from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from mesh.link.bulk_conn import BulkLine, begin_line, call_head
+from mesh.link.bulk_conn import BulkConnection, begin_line, call_head
 from mesh.link.link import Link
-from mesh.link.methods import FAILURE, FOREVER, Method, Shape, rebuilt
-from mesh.link.priorities import Lane
+from mesh.link.methods import FAILURE, FOREVER, CallType, Method, rebuilt
+from mesh.link.priorities import Priority
 from mesh.names import NodeId
 from mesh.rpc.client import _ask, _ask_at_length
 from mesh.security.tls import ALPN_BULK, TlsContexts, TlsStream
@@ -28,7 +28,7 @@ class WaysIn:
     """A link and a line from one node to another."""
 
     link: Link
-    line: BulkLine
+    line: BulkConnection
 
     async def ask(self, way: str, method: Method[Any, Any], request: bytes) -> str:
         """The code of the error that it is answered with; "" for none."""
@@ -46,7 +46,7 @@ class WaysIn:
 async def ways_in(node: Node, other: NodeId, address: str) -> AsyncIterator[WaysIn]:
     link = await node.peers._dialer.link_to(other, soon())
     # Once it has answered, the other end has the link in its table, and gives a line.
-    await link.questions.ask(Lane.CONTROL, b"\7nothing", b"", FOREVER)
+    await link.questions.ask(Priority.CONTROL, b"\7nothing", b"", FOREVER)
     context = TlsContexts(node.identity, node.trust).dial(link.certificate, protocol=ALPN_BULK)
     tls = TlsStream(await dial_tcp(address), context, server_side=False)
     async with aclosing(await begin_line(tls, link.certificate, node.boot_nonce)) as line:
@@ -56,5 +56,5 @@ async def ways_in(node: Node, other: NodeId, address: str) -> AsyncIterator[Ways
 def is_meant(way: str, method: Method[Any, Any]) -> bool:
     """Whether this method may come in this way at all."""
     if way == "stream":
-        return method.shape is not Shape.NOTICE
-    return method.shape is Shape.UNARY and (way == "question" or method.lane is Lane.BULK)
+        return method.shape is not CallType.NOTICE
+    return method.shape is CallType.UNARY and (way == "question" or method.lane is Priority.BULK)

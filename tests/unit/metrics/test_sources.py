@@ -11,7 +11,7 @@ from pathlib import Path
 from daemon.monitoring.metrics.collector import CpuMeter
 from query.channel.lease import Lease, new_page
 from query.channel.statement_counts import ROLES_MAX, StatementCounts
-from scheduler.ingress.accounts import Accounts, End, RequestRecord
+from scheduler.ingress.request_log import End, RequestLog, RequestRecord
 from scheduler.ingress.traffic import NO_TARGET, TARGETS_MAX, Traffic
 from scheduler.runtimes.procfs import start_time_of
 from scheduler.runtimes.runtime import RunFacts
@@ -21,7 +21,7 @@ RUN = RunFacts("first", os.getpid(), start_time_of(os.getpid()), 0, 0, 0, starte
 
 
 def test_every_way_that_a_request_ends_has_a_status_class() -> None:
-    accounts = Accounts()
+    accounts = RequestLog()
     ends = [(200, End.SERVED), (101, End.UPGRADED), (0, End.CLIENT_GONE), (0, End.CUT), (999, End.SERVED)]
     for status, end in ends:
         accounts.end(RequestRecord(0, "web", "GET", "web-1", None, status, 0, 1, 0, 0.001, end))

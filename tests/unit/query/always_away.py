@@ -8,18 +8,18 @@ from __future__ import annotations
 import sys
 
 from query.access import Access
-from query.execution.prompt import PromptTransaction
-from query.execution.turns import Turns
+from query.execution.fairness import SlowStatements
+from query.execution.fast_path.fast_transaction import FastPathTransaction
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession
 from query.process import main
-from query.session import away
+from query.session.dispatch import offload
 from query.session.sessions import Sessions
-from query.worker import asking
-from query.worker.asking import Worker
+from query.worker import client
+from query.worker.client import Worker
 
 
-class NoTurns(Turns):
+class NoTurns(SlowStatements):
     def gives(self, statement: int) -> bool:
         return False
 
@@ -35,7 +35,7 @@ def sessions_of(access: Access, worker: Worker, limits: WireLimits) -> MakeSessi
 
 
 if __name__ == "__main__":
-    PromptTransaction.own_few = PromptTransaction.change_now = not_at_once  # type: ignore[method-assign]
-    away.FETCHED_ROWS = -1
-    asking.PING_EVERY_S, asking.PINGS_MAX, asking.IDLE_S = 0.5, 60, 2.0
+    FastPathTransaction.own_few = FastPathTransaction.change_now = not_at_once  # type: ignore[method-assign]
+    offload.FETCHED_ROWS = -1
+    client.PING_EVERY_S, client.PINGS_MAX, client.IDLE_S = 0.5, 60, 2.0
     sys.exit(main(sys.argv[1:], sessions_of))

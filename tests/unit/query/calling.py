@@ -6,7 +6,7 @@ import random
 
 import apsw
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Aggregate, Inline, Scalar
@@ -21,7 +21,7 @@ def call(name: str, *arguments: Value, types: tuple[int, ...] = ()) -> Value:
 
     def in_python(*values: Value) -> Value:
         assert function is not None
-        told = [Moment(random=random.Random(1))] * function.momentary + [types] * function.typed
+        told = [StatementContext(random=random.Random(1))] * function.momentary + [types] * function.typed
         return None if function.strict and None in values else function.call(*told, *values)
 
     if isinstance(found, Scalar):

@@ -9,19 +9,19 @@ from pathlib import Path
 import trio
 
 from mesh.errors import FreecloudError
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.errors import SqlError
 from query.pgwire.replies import sqlstate_of
 from query.prepared import Prepared, Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import Value
 
 
 async def sessions_at(folder: Path, *nodes: int) -> list[SqlSession]:
     """So many sessions at each node; the nodes have the same tables, and nothing else in common."""
-    store = Alone(folder)
+    store = StandaloneStore(folder)
     made = []
     for count in nodes:
         node = Sessions(store)
@@ -45,11 +45,14 @@ async def ask(session: SqlSession, prepared: Prepared, *parameters: Value) -> Se
     """The rows of a prepared statement: at once where that can be, as the wire has what comes in one packet."""
     tell, told = trio.open_memory_channel[str | None](1)
     with suppress(SqlError):
-        if session.standing is not Standing.FAILED and prepared.columns is None:
+        if session.standing is not TransactionStatus.FAILED and prepared.columns is None:
             tag = session.done_now(prepared, parameters, tell.send_nowait)
             if (await told.receive() if tag == "" else tag) is not None:
                 return []
-        elif session.standing is not Standing.FAILED and (found := session.rows_now(prepared, parameters)) is not None:
+        elif (
+            session.standing is not TransactionStatus.FAILED
+            and (found := session.rows_now(prepared, parameters)) is not None
+        ):
             return found
     try:
         execution = await session.execute(prepared, parameters, is_last=True)

@@ -20,7 +20,7 @@ import trio
 
 from mesh.dataclass import dataclass
 from query.access import Access
-from query.backend import Notice, Standing
+from query.backend import Notice, TransactionStatus
 from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
 from query.pgwire.limits import WireLimits
@@ -29,7 +29,7 @@ from query.prepared import Execution, Prepared, ResultColumn, Row
 from query.process import main
 from query.store.entries import SQL, Reserve
 from query.types import TEXT, Value
-from query.worker.asking import Worker
+from query.worker.client import Worker
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class FewWords:
     def __init__(self, access: Access) -> None:
         self._access = access
         self.process_number = next(NUMBERS)
-        self.standing = Standing.IDLE
+        self.standing = TransactionStatus.IDLE
         self.settings = DEFAULT_SETTINGS
         self.statements: dict[str, Prepared] = {}
         self.cursors: dict[str, Execution] = {}

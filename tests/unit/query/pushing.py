@@ -15,7 +15,7 @@ from query.session.sessions import Sessions
 from query.shards.messages import Scan
 from query.shards.pushdown.messages import RunFragment
 from query.shards.reading import routing
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import Value
 
 Outcome = tuple[list[tuple[int, int]], list[Row]] | str
@@ -23,7 +23,7 @@ Outcome = tuple[list[tuple[int, int]], list[Row]] | str
 
 
 class Pair:
-    def __init__(self, store: Alone, sessions: Sessions, session: SqlSession) -> None:
+    def __init__(self, store: StandaloneStore, sessions: Sessions, session: SqlSession) -> None:
         self.store, self.sessions, self.session = store, sessions, session
         self.requests: list[tuple[str, object]] = []
         send = store.holders.ask
@@ -76,7 +76,7 @@ class Pair:
 
 @asynccontextmanager
 async def pair_at(folder: Path, columns: str, sharding: str, holders: int = 4) -> AsyncIterator[Pair]:
-    store = Alone(folder, holders=holders)
+    store = StandaloneStore(folder, holders=holders)
     sessions = Sessions(store)
     pair = Pair(store, sessions, await sessions.begin("freecloud", "freecloud", {}))
     routing._avoided.clear()  # the holders of earlier tests had the same ids

@@ -17,7 +17,7 @@ import trio
 from mesh.errors import FreecloudError, NoQuorumError, OutcomeUnknown
 from query.shards.holding.in_process import InProcessHolders
 from query.shards.open_transactions import OpenTransactions
-from query.store.alone import KEY, Alone
+from query.store.standalone import KEY, StandaloneStore
 
 STEPS_MAX = 4
 """That others may take before a call goes on."""
@@ -67,7 +67,7 @@ class Replica:
 
     def __init__(self, folder: Path, log: Log) -> None:
         self._log = log
-        self._store = Alone(folder)
+        self._store = StandaloneStore(folder)
         self.spill = self._store.spill
         self.age_s = 0.0
         self._results: list[str | FreecloudError] = []

@@ -113,7 +113,7 @@ async def test_a_commit_that_is_under_way_is_refused_once_another_session_has_th
         return await propose(entry, **how)
 
     monkeypatch.setattr(access, "propose", overtaken)
-    monkeypatch.setattr("query.execution.proposing.TRIES_MAX", 1)
+    monkeypatch.setattr("query.execution.commit.proposal.TRIES_MAX", 1)
     with pytest.raises(SqlError) as refused:
         await ask(holder, await holder.prepare("COMMIT", ()))
     assert (refused.value.sqlstate, refused.value.detail) == ("40001", "The session's advisory locks were lost.")

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from query import types
-from query.context.settings import DEFAULT_SETTINGS, Moment
+from query.context.settings import DEFAULT_SETTINGS, StatementContext
 from query.errors import SqlError
 from query.functions.all import find
 from query.functions.library import Aggregate, Scalar
@@ -106,14 +106,14 @@ def test_any_of_an_array_with_null_is_unknown_unless_it_is_there() -> None:
 def test_a_record_knows_its_fields() -> None:
     record = call("construct_record", (types.TEXT, types.INT4, types.TEXT, types.TEXT), "a", 1, "b", "x y")
     assert text_of(record, types.RECORD) == '(1,"x y")'
-    assert call("row_to_json", Moment(), (types.RECORD,), record) == '{"a":1,"b":"x y"}'
+    assert call("row_to_json", StatementContext(), (types.RECORD,), record) == '{"a":1,"b":"x y"}'
 
 
 def collected(name: str, kinds: tuple[int, ...], rows: list[tuple[Value, ...]]) -> Value:
     aggregate = find(name)
     assert isinstance(aggregate, Aggregate)
     assert aggregate.make is not None
-    told = [*([Moment()] if aggregate.momentary else []), *([kinds] if aggregate.typed else [])]
+    told = [*([StatementContext()] if aggregate.momentary else []), *([kinds] if aggregate.typed else [])]
     accumulator = aggregate.make(*told)
     for row in rows:
         accumulator.step(*row)

@@ -11,10 +11,10 @@ import trio
 import trio.testing
 
 from mesh.errors import OutcomeUnknown
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.errors import SqlError
 from query.prepared import Prepared
-from query.session.asked import activity_of
+from query.session.services.function_services import activity_of
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.types import Value
@@ -169,10 +169,10 @@ async def test_in_other_transactions_nothing_is_done_at_once(tmp_path: Path, bef
 async def test_a_whole_transaction_is_done_at_once(tmp_path: Path) -> None:
     other, mine = await two(tmp_path)
     assert await now(mine, "begin") == "BEGIN"
-    assert mine.standing is Standing.OPEN
+    assert mine.standing is TransactionStatus.OPEN
     assert await now(mine, "update t set n = 11 where id = 1") == "UPDATE 1"
     assert await now(mine, "commit") == "COMMIT"
-    assert mine.standing is Standing.IDLE
+    assert mine.standing is TransactionStatus.IDLE
     assert await say(other, "select n from t where id = 1") == [(11,)]
     assert [await now(mine, text) for text in ("start transaction", "end")] == ["START TRANSACTION", "COMMIT"]
 
@@ -196,7 +196,7 @@ async def test_why_others_have_not_agreed_is_told_by_the_usual_way(tmp_path: Pat
     await say(other, "update t set n = 12 where id = 1")
     assert await now(mine, "commit") is None
     assert await refusal(mine, "commit") == "40001"
-    assert mine.standing is Standing.IDLE
+    assert mine.standing is TransactionStatus.IDLE
     assert await say(mine, "select n from t") == [(12,)]
 
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError
-from query.execution.overlay import IN_VAIN_MAX
+from query.execution.uncommitted.overlay import IN_VAIN_MAX
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import say, sessions_at
 
 
@@ -56,7 +56,7 @@ async def ask(session: SqlSession, text: str) -> list[tuple[object, ...]]:
 async def test_all_parts_see_what_was_there_before(
     tmp_path: Path, statement: str, returned: list[object], new: list[object], old: list[object]
 ) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     await ask(session, "create table new (id int primary key, word text)")
     await ask(session, "create table old (id int primary key, word text)")
     await ask(session, "insert into new values (1, 'a'), (2, 'b'), (3, 'c')")
@@ -77,7 +77,7 @@ async def test_all_parts_see_what_was_there_before(
     ],
 )
 async def test_what_postgresql_refuses_is_refused(tmp_path: Path, statement: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     await ask(session, "create table t (id int)")
     with pytest.raises(SqlError) as caught:
         await session.prepare(statement, ())

@@ -18,8 +18,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.errors import DeadlineError, Kind, NoQuorumError, OutcomeUnknown, ProtocolError, RefusedError
+from query.channel.endpoint import NodeChannel
 from query.channel.lease import Lease, new_page
-from query.channel.line import Line
 from query.channel.messages import (
     CHANNEL,
     Answer,
@@ -74,10 +74,10 @@ def new_lease() -> Lease:
 
 @asynccontextmanager
 async def calling(
-    answer: Callable[[Line, Call], Awaitable[None]], lease: Lease | None = None
+    answer: Callable[[NodeChannel, Call], Awaitable[None]], lease: Lease | None = None
 ) -> AsyncIterator[NodeAccess]:
     """Access to a node that answers so, each call in a task of its own."""
-    mine, its = map(Line, socket.socketpair())
+    mine, its = map(NodeChannel, socket.socketpair())
     access = NodeAccess(mine, no_tables, lease or new_lease(), Spill(Path(), SpillLimits(bytes_max=0)))
 
     async def serve(nursery: trio.Nursery) -> None:
@@ -100,7 +100,7 @@ async def calling(
 async def test_calls_are_answered_each_for_itself_in_any_order() -> None:
     turn = trio.Event()
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         assert isinstance(call, Propose)
         if call.entry == b"first":
             await turn.wait()
@@ -119,7 +119,7 @@ async def test_calls_are_answered_each_for_itself_in_any_order() -> None:
 
 
 async def test_entries_pass_that_are_larger_than_a_socket_holds() -> None:
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         assert isinstance(call, Propose)
         line.say(Answer(call.number, str(len(call.entry))))
 
@@ -137,7 +137,7 @@ async def test_a_refusal_has_its_sqlstate_and_other_errors_their_class() -> None
         b"alone": NoQuorumError("no quorum"),
     }
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         assert isinstance(call, Propose)
         line.say(failure_of(call.number, errors[call.entry]))
 
@@ -151,7 +151,7 @@ async def test_a_refusal_has_its_sqlstate_and_other_errors_their_class() -> None
 
 @pytest.mark.autojump
 async def test_what_is_not_answered_is_unknown_if_it_writes_and_late_if_it_reads() -> None:
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         await trio.sleep(call.seconds + 2 * SPARE_S)
         line.say(Answer(call.number))  # nobody waits for it any more
 
@@ -172,7 +172,7 @@ async def test_who_reads_at_the_same_time_shares_a_barrier_that_begins_after_he_
     asked: list[Call] = []
     turn = trio.Event()
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         asked.append(call)
         await turn.wait()
         line.say(Answer(call.number))
@@ -198,7 +198,7 @@ class Applying:
         self.asked: list[tuple[bytes, ...]] = []
         self.may_answer = trio.Event()
 
-    async def __call__(self, line: Line, call: Call) -> None:
+    async def __call__(self, line: NodeChannel, call: Call) -> None:
         assert isinstance(call, Propose)
         is_one = call.level < TOGETHER_LEVEL
         entries = (call.entry,) if is_one else SQL.decode(call.entry, Together).entries
@@ -263,7 +263,7 @@ async def test_who_was_waited_for_in_vain_is_not_waited_for_again_and_again() ->
     assert isinstance(clock, trio.testing.MockClock)
     clock.autojump_threshold = 0  # it jumps a thousand times, and there is no thread to wait for
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         await trio.sleep(round_s)
         assert isinstance(call, Propose)
         line.say(Answer(call.number, "\n" * (call.entry.count(b"a") - 1)))
@@ -301,7 +301,7 @@ async def test_a_lease_is_looked_up_and_renewed_while_somebody_reads_and_gone_wh
     asked: list[Call] = []
     renewed = trio.Event()
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         asked.append(call)
         line.say(Answer(call.number))
         renewed.set()
@@ -337,7 +337,7 @@ def test_who_gives_a_lease_and_stands_still_meanwhile_gives_less() -> None:
 async def test_what_is_ready_waits_for_a_moment_at_most_however_far_the_others_are() -> None:
     asked: list[float] = []
 
-    async def answer(line: Line, call: Call) -> None:
+    async def answer(line: NodeChannel, call: Call) -> None:
         asked.append(trio.current_time())
         await trio.sleep(1)
         line.say(Answer(call.number))
@@ -353,7 +353,7 @@ async def test_what_is_ready_waits_for_a_moment_at_most_however_far_the_others_a
 
 
 async def test_who_hears_one_message_and_lets_go_does_not_hear_it_again() -> None:
-    mine, its = map(Line, socket.socketpair())
+    mine, its = map(NodeChannel, socket.socketpair())
     for number in (1, 2):
         its.say(Answer(number))
     found = []

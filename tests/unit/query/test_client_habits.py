@@ -12,13 +12,13 @@ from query.errors import SqlError
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import Value
 
 
 @asynccontextmanager
 async def begun(folder: Path) -> AsyncIterator[SqlSession]:
-    session = await Sessions(Alone(folder)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(folder)).begin("freecloud", "freecloud", {})
     yield session
     await session.close()
 

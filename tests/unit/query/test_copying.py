@@ -18,7 +18,7 @@ from query.copying.options import CopyOptions
 from query.copying.rows_in import LineReader
 from query.copying.transfer import FromClient, ToClient
 from query.errors import SqlError
-from query.execution.portals import Given
+from query.execution.reading.portals import MemoryResult
 from query.prepared import ResultColumn, Row
 from tests.unit.query.clients import say, sessions_at
 
@@ -46,7 +46,7 @@ async def taken(said: bytes, options: CopyOptions, size: int = 1000) -> list[Row
 async def test_rows_come_back_from_what_was_written_in_every_format(size: int) -> None:
     rows = [(1, "a\tb"), (2, None), (3, 'say "hi"\n, \\N'), (None, ""), (5, "é")]
     for options in (CopyOptions(), CSV, CopyOptions("csv", ";", "-", header=True), CopyOptions("binary")):
-        copy = ToClient(options, Given(COLUMNS, rows, ""), DEFAULT_SETTINGS)
+        copy = ToClient(options, MemoryResult(COLUMNS, rows, ""), DEFAULT_SETTINGS)
         said = []
         while lines := await copy.read():
             said += lines

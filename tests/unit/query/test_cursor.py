@@ -10,7 +10,7 @@ import trio
 from query import types
 from query.context.cursor import KEPT_MAX, Cursor
 from query.errors import SqlError
-from query.execution.portals import Given
+from query.execution.reading.portals import MemoryResult
 from query.prepared import ResultColumn, Row
 from query.spill.files import Spill, SpillLimits
 
@@ -18,7 +18,9 @@ from query.spill.files import Spill, SpillLimits
 def cursor(count: int, *, scroll: bool | None = True) -> Cursor:
     rows = [(number,) for number in range(1, count + 1)]
     no_disk = Spill(Path(), SpillLimits(bytes_max=0))
-    return Cursor(Given((ResultColumn("n", types.INT4),), rows, ""), no_disk, scroll=scroll, hold=False, binary=False)
+    return Cursor(
+        MemoryResult((ResultColumn("n", types.INT4),), rows, ""), no_disk, scroll=scroll, hold=False, binary=False
+    )
 
 
 async def go(moved: Cursor, direction: str, count: int | None) -> list[Row]:

@@ -11,8 +11,8 @@ from cli.db.statements import TABLES_IN_DETAIL
 from query.catalog.catalog_reader import CatalogReader
 from query.catalog.definitions import AT_HOME, CATALOG, Distribution, Table
 from query.session.sessions import Sessions
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange
+from query.store.standalone import StandaloneStore
 from query.values.array_form import listed
 from tests.unit.query.clients import refusal, say
 
@@ -24,7 +24,7 @@ def test_a_table_of_an_older_program_is_at_home() -> None:
 
 
 async def test_a_plan_knows_its_groups_and_refuses_those_that_are_not_served(tmp_path: Path) -> None:
-    store = Alone(tmp_path)
+    store = StandaloneStore(tmp_path)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     for text in ("create table here (a int)", "create table t (a int)", "create view v as table t"):
         await say(session, text)
@@ -48,7 +48,7 @@ async def test_a_plan_knows_its_groups_and_refuses_those_that_are_not_served(tmp
 
 
 async def test_a_table_named_db_instances_comes_before_the_system_view(tmp_path: Path) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     assert await say(session, "select count(*) from db_instances") == [(0,)]
     for text in ("create table db_instances (a int)", "insert into db_instances values (7)"):
         await say(session, text)

@@ -9,15 +9,15 @@ from random import Random
 import pytest
 import trio
 
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.copying.transfer import FromClient
 from query.errors import SqlError
-from query.execution import overlay
+from query.execution.uncommitted import overlay
 from query.session.session import SqlSession
 from query.worker import messages
-from query.worker.asking import Life, Statement
-from query.worker.feeding import Feeding
-from query.worker.holding import HeldRows
+from query.worker.client import Statement, WorkerProcess
+from query.worker.copy_in import WorkerCopyIn
+from query.worker.held_rows import HeldRows
 from tests.unit.query import test_conversations as conversations
 from tests.unit.query.clients import refusal, say, sessions_at
 from tests.unit.query.test_mesh_locks import do, three, waiting
@@ -54,7 +54,7 @@ RARE = ("TRUNCATE c", "ALTER TABLE c ADD m{a} int DEFAULT 1", "SET CONSTRAINTS A
 async def answer(session: SqlSession, text: str, copied: bytes = b"1\t2\n") -> object:
     try:
         execution = await session.execute(await session.prepare(text, ()), (), is_last=True)
-        if isinstance(execution.copy, FromClient | Feeding):
+        if isinstance(execution.copy, FromClient | WorkerCopyIn):
             await execution.copy.write(copied)
             return await execution.copy.finish()
         return list(await execution.fetch(10_000)), execution.tag
@@ -87,9 +87,9 @@ async def test_generated_transactions_come_to_the_same(
         step = rng.choice(RARE if rng.random() < 0.04 else STEPS)
         await both(step.format(a=rng.randrange(16), b=rng.randrange(16), name=rng.randrange(2)))
         held += there.state.held is not None
-        if here.standing is Standing.FAILED:
+        if here.standing is TransactionStatus.FAILED:
             await both("ROLLBACK TO s0")
-        if here.standing is not Standing.OPEN:
+        if here.standing is not TransactionStatus.OPEN:
             await both("ROLLBACK", "BEGIN", "SAVEPOINT s0")
     await both("COMMIT")
     assert held and await say(there, ALL_ROWS) == await say(here, ALL_ROWS)
@@ -175,14 +175,14 @@ async def test_a_query_is_cancelled_while_its_rows_are_sent(tmp_path: Path, monk
 
 
 def before_the_next_claim(monkeypatch: pytest.MonkeyPatch, act: Callable[[], Awaitable[object]]) -> None:
-    as_it_is = Life._claim
+    as_it_is = WorkerProcess._claim
 
-    async def late(life: Life, statement: Statement, claim: messages.Claim) -> None:
-        monkeypatch.setattr(Life, "_claim", as_it_is)
+    async def late(life: WorkerProcess, statement: Statement, claim: messages.Claim) -> None:
+        monkeypatch.setattr(WorkerProcess, "_claim", as_it_is)
         await act()
         await as_it_is(life, statement, claim)
 
-    monkeypatch.setattr(Life, "_claim", late)
+    monkeypatch.setattr(WorkerProcess, "_claim", late)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from query.pgwire.client import PgClient
 from query.pgwire.limits import DEFAULT_LIMITS
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.test_pipelines import Everybody
 
 
@@ -25,7 +25,7 @@ from tests.unit.query.test_pipelines import Everybody
     ],
 )
 async def test_who_says_nothing_for_too_long_is_told_so(tmp_path: Path, script: str, sqlstate: str) -> None:
-    server = PgServer(Sessions(Alone(tmp_path)).begin, Everybody(), server_salt=b"of this server")
+    server = PgServer(Sessions(StandaloneStore(tmp_path)).begin, Everybody(), server_salt=b"of this server")
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)
@@ -39,7 +39,7 @@ async def test_who_says_nothing_for_too_long_is_told_so(tmp_path: Path, script: 
 
 
 async def test_a_transaction_that_sees_an_old_state_is_not_left_open_for_ever(tmp_path: Path) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
 
     async def run(text: str) -> None:
         await session.execute(await session.prepare(text, ()), ())

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 TABLE = """create table people (id int primary key, name varchar(50) unique, born date, weight numeric(5, 2),
     town int, kind varchar(9))"""
@@ -28,7 +28,7 @@ RESTORED = "create index on people (town) where kind::text = any (array['a'::var
     ],
 )
 async def test_rows_are_found_by_an_index(tmp_path: Path, condition: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     for text in (TABLE, RESTORED, "create index on people (born)", "create index on people (weight)"):
         await session.execute(await session.prepare(text, ()), ())
         await session.finish()
@@ -41,7 +41,7 @@ async def test_rows_are_found_by_an_index(tmp_path: Path, condition: str) -> Non
 
 async def test_sums_of_what_is_computed_from_scaled_columns_are_exact(tmp_path: Path) -> None:
     """Also where 64 bits are too few, and where a number is none."""
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     for text in (
         "create table sold (what int, price numeric(15, 2), off numeric(15, 2))",
         "insert into sold values (1, 100.00, 0.05), (1, -5.25, 0.5), (1, null, 0), (2, 9999999999999.99, 9999999.99),"
@@ -60,7 +60,7 @@ async def test_sums_of_what_is_computed_from_scaled_columns_are_exact(tmp_path: 
 
 
 async def test_an_array_that_is_null_leaves_open_what_is_in_it(tmp_path: Path) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     text = "select 1 = any(null::int[]), 1 = any('{}'), 1 = any('{null}'), 1 = any('{null,1}')"
     found = await session.execute(await session.prepare(text, ()), ())
     assert await found.fetch(10) == [(None, 0, None, 1)]

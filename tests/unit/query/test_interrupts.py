@@ -15,10 +15,10 @@ import pytest
 from query.context import interrupts
 from query.context.interrupts import CpuBudget, Deadline
 from query.errors import SqlError
-from query.execution.system_tables import SystemTable
+from query.execution.reading.system_tables import SystemTable
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import say
 
 SCHEMA = (
@@ -110,17 +110,19 @@ def points(monkeypatch: pytest.MonkeyPatch) -> Iterator[SafePoints]:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[Alone]:
-    with closing(Alone(tmp_path, holders=1)) as store:
+def store(tmp_path: Path) -> Iterator[StandaloneStore]:
+    with closing(StandaloneStore(tmp_path, holders=1)) as store:
         yield store
 
 
-async def begin(store: Alone) -> SqlSession:
+async def begin(store: StandaloneStore) -> SqlSession:
     """Begin a session that has no plans, functions or virtual tables yet."""
     return await Sessions(store).begin("freecloud", "freecloud", {})
 
 
-async def attempt(store: Alone, writer: SqlSession, points: SafePoints, text: str, level: str, chosen: int) -> object:
+async def attempt(
+    store: StandaloneStore, writer: SqlSession, points: SafePoints, text: str, level: str, chosen: int
+) -> object:
     """Stop a statement, repeat it if it times out, and return its outcome and what the transaction sees afterwards."""
     gc.collect(0)  # closes the shared connections of the last attempt's `Sessions`
     session = await begin(store)
@@ -150,7 +152,7 @@ async def attempt(store: Alone, writer: SqlSession, points: SafePoints, text: st
 @pytest.mark.soak_except("catalog", "aggregates", "window", "function", "trigger", "many rows", "pushed", "streamed")
 @pytest.mark.parametrize("name", STATEMENTS)
 async def test_a_statement_survives_a_deadline_at_each_safe_point(
-    store: Alone, points: SafePoints, name: str, is_exhaustive: bool
+    store: StandaloneStore, points: SafePoints, name: str, is_exhaustive: bool
 ) -> None:
     """The short variant stops once at each source line that reaches a safe point."""
     writer, text = await begin(store), STATEMENTS[name]
@@ -169,7 +171,7 @@ async def test_a_statement_survives_a_deadline_at_each_safe_point(
 
 
 async def test_an_interrupt_that_sqlite_reports_as_a_plain_error_restarts_the_statement(
-    store: Alone, monkeypatch: pytest.MonkeyPatch
+    store: StandaloneStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SQLite turns an exception in `BestIndexObject` into the error "interrupted", and apsw may lose the original."""
     choose = SystemTable.BestIndexObject
@@ -194,7 +196,7 @@ def test_the_result_of_a_job_that_swallows_its_interrupt_is_discarded() -> None:
         interrupts.run_until(Deadline(0), job)
 
 
-async def test_the_error_of_an_aggregate_ends_the_statement_before_the_next_callback(store: Alone) -> None:
+async def test_the_error_of_an_aggregate_ends_the_statement_before_the_next_callback(store: StandaloneStore) -> None:
     text = (
         "SELECT (SELECT json_object_agg(nullif(g, 1), g) FROM generate_series(1, n) g), n FROM generate_series(1, 3) n"
     )

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from query.errors import SqlError
-from query.session import definitions
+from query.session.ddl import definitions
 from query.session.session import SqlSession
-from query.store.alone import Alone
-from query.store.upkeep import Upkeep
+from query.store.maintenance import StoreMaintenance
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say, sessions_at
 
 ROWS = 20_000
@@ -26,9 +26,9 @@ async def two_at_a_large_table(folder: Path, monkeypatch: pytest.MonkeyPatch) ->
     return sessions
 
 
-def store_of(session: SqlSession) -> Alone:
+def store_of(session: SqlSession) -> StandaloneStore:
     store = session.state.shared.access
-    assert isinstance(store, Alone)
+    assert isinstance(store, StandaloneStore)
     return store
 
 
@@ -51,7 +51,7 @@ async def test_others_write_while_it_is_made(
                 await trio.sleep(0.01)
             assert "building" in str(await say(writer, INDEXES))
             await say(writer, f"INSERT INTO large VALUES ({ROWS + 1}, 'new')")
-            others.start_soon(Upkeep(store_of(maker).part).run)
+            others.start_soon(StoreMaintenance(store_of(maker).part).run)
         others.cancel_scope.cancel()
     assert "building" not in str(await say(writer, INDEXES))
     assert (index,) in await say(writer, INDEXES)
@@ -62,7 +62,7 @@ async def test_equal_rows_refuse_it_and_nothing_is_left(tmp_path: Path, monkeypa
     maker, writer = await two_at_a_large_table(tmp_path, monkeypatch)
     await say(writer, "INSERT INTO large VALUES (0, 'p7')")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Upkeep(store_of(maker).part).run)
+        nursery.start_soon(StoreMaintenance(store_of(maker).part).run)
         with pytest.raises(SqlError, match="could not create unique index"):
             await say(maker, "CREATE UNIQUE INDEX named ON large (name)")
         nursery.cancel_scope.cancel()

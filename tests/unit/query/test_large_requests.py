@@ -8,7 +8,7 @@ import pytest
 
 from query.errors import SqlError
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 LARGE = [
     ("54001", "SELECT " + "(" * 5_000 + "1" + ")" * 5_000),
@@ -38,7 +38,7 @@ LARGE = [
 
 @pytest.mark.soak
 async def test_who_asks_for_too_much_is_told_so_and_goes_on(tmp_path: Path) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
 
     async def run(text: str) -> object:
         execution = await session.execute(await session.prepare(text, ()), (), is_last=True)

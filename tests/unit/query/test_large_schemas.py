@@ -8,11 +8,11 @@ from unittest.mock import patch
 import apsw
 import pytest
 
-from query.catalog.catalog import Catalog, Parts
+from query.catalog.catalog import Catalog, ConstraintLookup
 from query.catalog.definitions import ForeignKey
-from query.execution import sequences
+from query.execution.sequence import cache
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import INT4
 from tests.unit.query.clients import say
 from tests.unit.query.store.script import table_of
@@ -21,13 +21,13 @@ from tests.unit.query.store.script import table_of
 def test_a_statement_whose_turn_ends_amid_the_catalog_leaves_no_foreign_key_unknown() -> None:
     table = table_of(20000, "t", ("id", INT4), foreign_keys=(ForeignKey(20001, "f", (1,), 20002, (1,)),))
     catalog = Catalog({table.oid: (1, table)}, 1)
-    with patch.object(Parts, "add", side_effect=apsw.InterruptError), pytest.raises(apsw.InterruptError):
+    with patch.object(ConstraintLookup, "add", side_effect=apsw.InterruptError), pytest.raises(apsw.InterruptError):
         catalog.is_referred_to(20002)
     assert catalog.is_referred_to(20002)
 
 
 async def test_a_schema_goes_with_a_few_looks_at_the_catalog_and_in_steps(tmp_path: Path) -> None:
-    store = Alone(tmp_path)
+    store = StandaloneStore(tmp_path)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     await say(session, "CREATE SCHEMA s")
     for number in range(40):
@@ -47,8 +47,8 @@ async def test_a_schema_goes_with_a_few_looks_at_the_catalog_and_in_steps(tmp_pa
 async def test_a_table_may_need_more_numbers_than_are_fetched_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sequences, "BUSY_MAX", sequences.AT_ONCE)
-    store = Alone(tmp_path)
+    monkeypatch.setattr(cache, "BUSY_MAX", cache.AT_ONCE)
+    store = StandaloneStore(tmp_path)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     await say(session, f"CREATE TABLE t (v int{' CHECK (v > 0)' * 100})")
     assert await say(session, "SELECT count(*) FROM pg_constraint WHERE conrelid = 't'::regclass") == [(100,)]

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from query.execution.plans import SHORT_TEXT
-from query.execution.portals import FIRST_ROWS
+from query.execution.planning.plans import SHORT_TEXT
+from query.execution.reading.portals import FIRST_ROWS
 from query.session.session import SqlSession
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say, sessions_at
 from tests.unit.query.worker_within import hand_over_all
 
@@ -22,14 +22,14 @@ def _sqlite_asks_at_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def cancel_amid_commits(monkeypatch: pytest.MonkeyPatch, session: SqlSession) -> None:
-    apply = Alone.apply
+    apply = StandaloneStore.apply
 
-    def cancelling(store: Alone, entry: bytes) -> str:
+    def cancelling(store: StandaloneStore, entry: bytes) -> str:
         if isinstance(SQL.decode(entry), Commit):
             session.cancel()
         return apply(store, entry)
 
-    monkeypatch.setattr(Alone, "apply", cancelling)
+    monkeypatch.setattr(StandaloneStore, "apply", cancelling)
 
 
 @pytest.mark.parametrize("first", ["SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "CREATE TABLE u ()"])
@@ -78,7 +78,7 @@ async def test_the_next_statement_of_an_idle_session_is_not_meant(tmp_path: Path
 async def test_an_index_that_was_made_ahead_goes_with_its_cancelled_definition(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("query.session.definitions.AHEAD_ROWS_MIN", 0)
+    monkeypatch.setattr("query.session.ddl.definitions.AHEAD_ROWS_MIN", 0)
     (session,) = await sessions_at(tmp_path, 1)
     await say(session, "CREATE TABLE t AS SELECT 1 AS n")
     cancel_amid_commits(monkeypatch, session)

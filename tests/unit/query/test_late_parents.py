@@ -58,7 +58,7 @@ async def test_references_that_are_old_or_gone_lock_nothing(tmp_path: Path) -> N
 
 async def test_no_barrier_is_needed_for_parents_that_are_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (one,) = await clients(tmp_path, (1,))
-    monkeypatch.delattr("query.execution.taking.see_newest")
+    monkeypatch.delattr("query.execution.concurrency.acquisition.see_newest")
     await do(one, "BEGIN", "INSERT INTO t VALUES (4)", "INSERT INTO d VALUES (1), (4), (5)", "INSERT INTO t VALUES (5)")
     await do(one, "COMMIT")
 

@@ -20,7 +20,7 @@ from query.pgwire.client_protocol import TextRows
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.test_pipelines import Everybody
 
 TIMEOUT = "idle_in_transaction_session_timeout"
@@ -65,7 +65,9 @@ class Node:
 @asynccontextmanager
 async def node_with(folder: Path, **settings: Any) -> AsyncIterator[Node]:
     limits = WireLimits(**settings)
-    server = PgServer(Sessions(Alone(folder), limits=limits).begin, Everybody(), limits, server_salt=b"of this server")
+    server = PgServer(
+        Sessions(StandaloneStore(folder), limits=limits).begin, Everybody(), limits, server_salt=b"of this server"
+    )
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with AsyncExitStack() as streams, trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)

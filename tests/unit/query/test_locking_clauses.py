@@ -11,7 +11,7 @@ import trio.testing
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 
 async def ask(session: SqlSession, text: str) -> list[tuple[object, ...]]:
@@ -31,9 +31,9 @@ async def refused(session: SqlSession, text: str) -> str:
     return caught.value.sqlstate
 
 
-async def jobs(folder: Path) -> Alone:
+async def jobs(folder: Path) -> StandaloneStore:
     """A store with a table of them."""
-    store = Alone(folder)
+    store = StandaloneStore(folder)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     await ask(session, "create table jobs (id int primary key, who text)")
     await ask(session, "insert into jobs select generate_series(1, 5), 'nobody'")

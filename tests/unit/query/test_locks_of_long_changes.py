@@ -89,7 +89,7 @@ async def test_all_parents_are_locked_at_another_node_though_not_all_keys_are(
     if is_away:
         hand_over_all(monkeypatch, to_and_fro=False)
     monkeypatch.setattr("query.locking.messages.KEYS_MAX", 2)
-    monkeypatch.setattr("query.locking.asking.KEYS_HELD_MAX", 2)
+    monkeypatch.setattr("query.locking.client.KEYS_HELD_MAX", 2)
     one, other = await clients(tmp_path, (0, 1))
     await do(other, MORE, "BEGIN", "INSERT INTO t VALUES (-1), (-2)", "INSERT INTO c VALUES (1), (2), (3)")
     await do(other, "INSERT INTO c SELECT id FROM t WHERE id > 4")

@@ -12,11 +12,11 @@ from query.parse.reader import DEPTH_MAX
 from query.parse.statement import Statements, parse
 from query.parse.tokens import Token, tokens_of
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 
 async def test_others_are_answered_while_a_long_statement_is_understood(tmp_path: Path) -> None:
-    sessions = Sessions(Alone(tmp_path))
+    sessions = Sessions(StandaloneStore(tmp_path))
     answered: list[str] = []
 
     async def ask(name: str, text: str) -> None:
@@ -57,7 +57,7 @@ def test_a_statement_of_too_many_words_is_refused_before_it_is_understood() -> N
 
 @pytest.mark.soak
 async def test_a_mebibyte_of_values_is_inserted(tmp_path: Path) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     rows = ", ".join(f"({number}, 'name {number:>10}', 1)" for number in range(34_000))
     assert 1_000_000 < len(rows) < 1 << 20
     for text in ("create table t (id int, name text, v int)", f"insert into t values {rows}"):

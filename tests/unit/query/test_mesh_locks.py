@@ -15,8 +15,8 @@ import trio
 
 from query.channel.messages import AdvisoryLocksKnown, Closed, KeeperAt, Passed, TenuresKnown
 from query.errors import SqlError
-from query.execution.holders import Holder
-from query.execution.locks import UPDATE, RowLocks
+from query.execution.concurrency.holders import Holder
+from query.execution.concurrency.locks import UPDATE, RowLocks
 from query.locking.messages import LAYERS_MAX, LOCKS, Ask, Granted, LetGo, Want
 from query.locking.tunnels import TunnelEnds
 from query.prepared import Row
@@ -389,7 +389,7 @@ async def test_who_has_got_a_table_sees_what_was_answered_meanwhile_and_not_show
 async def test_a_transaction_locks_only_so_many_keys_at_the_keeper(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("query.locking.asking.KEYS_HELD_MAX", 2)
+    monkeypatch.setattr("query.locking.client.KEYS_HELD_MAX", 2)
     nodes = await three(tmp_path)
     await do(one := await nodes.at(1), "BEGIN", "INSERT INTO t VALUES (4, 0), (5, 0)")
     nodes.said.clear()

@@ -9,20 +9,20 @@ import pytest
 
 from query.context.settings import DEFAULT_SETTINGS
 from query.errors import SqlError
-from query.execution.plans import PLAN_TEXT_MAX
+from query.execution.planning.plans import PLAN_TEXT_MAX
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import TIMESTAMP
 from query.values.codecs import codec_of
-from query.worker.asking import Statement
+from query.worker.client import Statement
 from tests.unit.query import clients
 from tests.unit.query.worker_within import hand_over_all
 
 Texts = list[tuple[str | None, ...]]
 
 
-class Held(Alone):
+class Held(StandaloneStore):
     """A store whose entries come late, if `held` is a list."""
 
     held: list[bytes] | None = None

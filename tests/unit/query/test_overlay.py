@@ -12,10 +12,10 @@ import pytest
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import CATALOG, Column, Key, Object, Table
 from query.context import interrupts
-from query.execution.changed_rows import ChangedRow
-from query.execution.overlay import IN_VAIN_MAX, Overlay
-from query.store.alone import Alone
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.uncommitted.overlay import IN_VAIN_MAX, Overlay
 from query.store.entries import SQL, Commit, ObjectChange, TableChanges
+from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT, Value
 
 COLUMNS = Column(1, "id", INT4), Column(2, "name", TEXT)
@@ -29,7 +29,7 @@ class World:
     """A table with five rows, and what is expected of a transaction on it."""
 
     def __init__(self, folder: Path) -> None:
-        store = Alone(folder)
+        store = StandaloneStore(folder)
         store.apply(SQL.encode(Commit((ObjectChange(TABLE.oid, 0, CATALOG.encode(TABLE)),), ())))
         packed = b"\x95" + b"".join(b"\x92%c\xa5%b" % (number, name.encode()) for number, name in ROWS.values())
         store.apply(SQL.encode(Commit((), (TableChanges(TABLE.oid, 2, (1, 2), inserted=packed),))))

@@ -12,10 +12,10 @@ import apsw
 import pytest
 
 from query.catalog.definitions import Table
-from query.execution.changed_rows import ChangedRow
-from query.execution.overlay import IN_VAIN_MAX, Overlay
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.uncommitted.overlay import IN_VAIN_MAX, Overlay
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.test_client_habits import ask
 
 
@@ -40,7 +40,7 @@ def fails_at(step: int, sqlite: apsw.Connection, job: Callable[[], object]) -> b
 @pytest.mark.parametrize("is_altered", [False, True])
 @pytest.mark.parametrize("view", ["comes", "goes"])
 async def test_no_half_of_a_view_is_used_later(tmp_path: Path, view: str, is_altered: bool) -> None:
-    store = Alone(tmp_path)
+    store = StandaloneStore(tmp_path)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     catalogs = []
     for text in ("create table t (a int)", "alter table t add b int"):

@@ -7,7 +7,7 @@ from pathlib import Path
 from query.pgwire.scram import make_verifier, read_verifier
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 
 async def kept(session: SqlSession, password: str) -> str:
@@ -20,7 +20,7 @@ async def kept(session: SqlSession, password: str) -> str:
 
 async def test_a_password_is_kept_as_its_verifier_and_a_verifier_as_it_is(tmp_path: Path) -> None:
     """So a client need not send the password, and a dump of one database is restored in another."""
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     assert read_verifier(await kept(session, "a quiet word")) is not None
     verifier = str(make_verifier("a quiet word", bytes(16)))
     assert await kept(session, verifier) == verifier

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from query.channel.messages import Closed, KeeperAt
-from query.execution.holders import Holder, Permit
-from query.execution.locks import UPDATE, RowLocks
+from query.execution.concurrency.holders import CachedInsertLock, Holder
+from query.execution.concurrency.locks import UPDATE, RowLocks
+from query.locking.insert_locks import STREAM, HeldInsertLocks
 from query.locking.messages import Permitted, WantsPermit
-from query.locking.permits import STREAM, PermitsHeld
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_mesh_locks import ADD, Nodes, do, three, waiting
@@ -78,7 +78,7 @@ async def test_a_permit_is_called_back_for_a_key_that_is_deleted(tmp_path: Path,
 
 def test_a_permit_goes_back_behind_the_inserts_that_are_under_way() -> None:
     said: list[WantsPermit] = []
-    permits, holders = PermitsHeld(said.append), [Holder(), Holder()]
+    permits, holders = HeldInsertLocks(said.append), [Holder(), Holder()]
     permits.take(Permitted((1,), True))
     assert all(permits.use(each, (1,)) for each in holders)
     permits.take(Permitted((1,), False))
@@ -117,7 +117,7 @@ async def test_nowait_waits_for_a_permit_and_for_nobody_behind_it(tmp_path: Path
 
 def test_who_has_called_a_permit_back_meets_no_new_one_when_he_begins_anew() -> None:
     locks, holder = RowLocks(), Holder()
-    locks.permits.append(Permit((1, 2), lambda: None))
+    locks.permits.append(CachedInsertLock((1, 2), lambda: None))
     assert locks.take_keys(holder, {UPDATE: {2: {7}}}, is_last=False) is locks.permits.pop()
     locks.release(holder, kept=0)
     assert not locks.may_permit((1, 2))

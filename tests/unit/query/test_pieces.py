@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgpack
 import pytest
 
-from query.execution import pieces
-from query.execution.pieces import PIECE_BYTES, ChangedRows, in_pieces
+from query.execution.commit import chunks
+from query.execution.commit.chunks import PIECE_BYTES, ChangedRows, in_pieces
 
 
 @pytest.mark.parametrize("widths", [(10,), (3_000,), (600_000,), (1, 1_000, 200_000), (10, 10, 10, 300_000)])
@@ -28,7 +28,7 @@ def test_to_cut_a_million_rows_takes_no_longer_than_to_write_them_twice(monkeypa
         written += len(packed)
         return packed
 
-    monkeypatch.setattr(pieces.msgpack, "packb", packb)
+    monkeypatch.setattr(chunks.msgpack, "packb", packb)
     rows = [(number, "twenty characters or") for number in range(200_000)]
     size = sum(len(part.inserted) for piece in in_pieces([ChangedRows(1, 1, (1, 2), inserted=rows)]) for part in piece)
     assert written < 2 * size

@@ -12,7 +12,7 @@ from query.pgwire.client_protocol import TextRows
 from query.pgwire.login import Client
 from query.pgwire.server import PgServer
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 
 class Everybody:
@@ -24,7 +24,7 @@ class Everybody:
 
 
 async def test_every_statement_of_a_pipeline_and_of_a_script_is_kept(tmp_path: Path) -> None:
-    server = PgServer(Sessions(Alone(tmp_path)).begin, Everybody(), server_salt=b"of this server")
+    server = PgServer(Sessions(StandaloneStore(tmp_path)).begin, Everybody(), server_salt=b"of this server")
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)
@@ -47,7 +47,7 @@ async def test_every_statement_of_a_pipeline_and_of_a_script_is_kept(tmp_path: P
 
 
 async def test_a_prepared_statement_in_a_pipeline_follows_what_others_define(tmp_path: Path) -> None:
-    server = PgServer(Sessions(Alone(tmp_path)).begin, Everybody(), server_salt=b"of this server")
+    server = PgServer(Sessions(StandaloneStore(tmp_path)).begin, Everybody(), server_salt=b"of this server")
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, listeners)

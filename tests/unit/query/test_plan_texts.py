@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import yaml
 
-from query.session.explain_text import Step, lines
+from query.session.utility.explain_text import Step, lines
 
 STEPS = [Step(0, "SCAN t"), Step(0, "LIST SUBQUERY 1"), Step(1, "SEARCH <u> & v: x=?"), Step(0, "ORDER BY")]
 RESULTS = [("Execution Time", "0.5 ms")]

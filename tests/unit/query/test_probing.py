@@ -21,7 +21,7 @@ from query.pgwire.protocol import ServerProtocol
 from query.pgwire.scram import NONCE_BYTES
 from query.session.accounts import NodeAccounts
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.pgwire.test_conversation import MemoryLine
 
 SECRETS = Secrets(b"of this server", bytes(NONCE_BYTES))
@@ -62,7 +62,7 @@ async def refused(accounts: NodeAccounts, user: str, proof: bytes) -> tuple[list
 
 
 async def test_as_much_is_done_and_said_for_a_role_as_for_a_name_that_is_nobodys(tmp_path: Path) -> None:
-    store = Alone(tmp_path)
+    store = StandaloneStore(tmp_path)
     session = await Sessions(store).begin("freecloud", "freecloud", {})
     for text in ("create role ada login password 'a'", "create role bob login", "create role cy password 'c'"):
         await session.execute(await session.prepare(text, ()), (), is_last=True)

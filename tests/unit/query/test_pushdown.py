@@ -237,7 +237,7 @@ async def test_a_holder_stops_a_fragment_that_nobody_waits_for(
                 assert await pair.outcome(ENDLESS) == "57014"
         else:
             if cause == "silence":
-                monkeypatch.setattr("query.shards.pushdown.asking.Exchange._cancel", lambda _: None)
+                monkeypatch.setattr("query.shards.pushdown.client.Exchange._cancel", lambda _: None)
             nursery.start_soon(cancel_once_started)
             assert await pair.outcome(ENDLESS) == "57014"
         service = pair.store.holders.service("node-1")

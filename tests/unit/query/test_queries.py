@@ -16,7 +16,7 @@ from query.errors import SqlError
 from query.execution.connection import Connection
 from query.parse import tree
 from query.parse.statement import parse
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.values.codecs import codec_of
 
 Ask = Callable[[str], str]
@@ -27,7 +27,7 @@ SALES = "(values ('a', 1, 10), ('a', 2, 20), ('b', 1, 5)) s (shop, day, sold)"
 @pytest.fixture(scope="module")
 def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ask]:
     """The rows of a query as text: `1,2|3,` has two of them, and a NULL at the end."""
-    store = Alone(Path(tmp_path_factory.mktemp("store")))
+    store = StandaloneStore(Path(tmp_path_factory.mktemp("store")))
     connection = Connection(store.connect())
     catalog = CatalogReader().read(connection.sqlite)
     role = catalog.role("freecloud")

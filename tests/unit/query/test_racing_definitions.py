@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from query.session.new_rows import fill
+from query.session.ddl.new_rows import fill
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
 
@@ -155,7 +155,7 @@ async def test_a_column_is_filled_though_others_define_something_meanwhile(
         await say(there, "CREATE TABLE unrelated ()")
         return await fill(*arguments)
 
-    monkeypatch.setattr("query.session.definitions.fill", overtaken)
+    monkeypatch.setattr("query.session.ddl.definitions.fill", overtaken)
     await run(here, "ALTER TABLE t ADD d int DEFAULT 5; COMMIT")
     assert await say(there, "TABLE t") == [(1, 1, 5)]
 
@@ -169,7 +169,7 @@ async def test_a_key_that_is_not_valid_holds_against_another_node(tmp_path: Path
 
 
 async def test_a_database_in_use_is_only_dropped_by_force(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("query.session.definitions.LEAVING_S", 0)
+    monkeypatch.setattr("query.session.ddl.definitions.LEAVING_S", 0)
     (owner,), ended = await sessions_at(tmp_path, 1), trio.Event()
     await say(owner, "CREATE DATABASE d")
     guest = await owner.state.shared.begin("freecloud", "d", {})

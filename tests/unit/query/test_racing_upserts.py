@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from query.errors import SqlError
-from query.execution.rules import Rules
+from query.execution.writing.constraints import ConstraintChecker
 from query.session.sessions import Sessions
 from tests.unit.query.clients import ask, say, sessions_at
 from tests.unit.query.store.script import Script
@@ -57,14 +57,14 @@ async def test_a_row_that_is_applied_amid_an_upsert_is_met_as_any_other(
     await say(session, "CREATE TABLE t (id int PRIMARY KEY, n int)")
     ((oid,),) = await say(session, "SELECT 't'::regclass::oid")
     assert isinstance(oid, int)
-    coming, check = [script.insert(session.state.catalog.table(oid), [1, 10])], Rules.check_unique
+    coming, check = [script.insert(session.state.catalog.table(oid), [1, 10])], ConstraintChecker.check_unique
 
     def check_later(*arguments: Any) -> None:
         if coming:
             script.commit(coming.pop())
         check(*arguments)
 
-    monkeypatch.setattr(Rules, "check_unique", check_later)
+    monkeypatch.setattr(ConstraintChecker, "check_unique", check_later)
     for text in (begin, "INSERT INTO t VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1", "COMMIT"):
         await say(session, text)
     assert await say(session, "TABLE t") == [(1, 11)]

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from query.execution.holders import Holder
-from query.execution.locks import RowLocks
+from query.execution.concurrency.holders import Holder
+from query.execution.concurrency.locks import RowLocks
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say, sessions_at
 

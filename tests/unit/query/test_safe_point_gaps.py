@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from query.context import interrupts
-from query.execution.sqlite_errors import translated
+from query.execution.reading.sqlite_errors import translated
 from query.functions.all import find
 from query.resolution import tables
 from query.session.session import SqlSession

@@ -10,7 +10,7 @@ import trio
 
 from mesh.errors import FreecloudError
 from query.catalog.catalog import Catalog
-from query.execution.sequences import AT_ONCE, NoValueLeft, SequenceValues
+from query.execution.sequence.cache import AT_ONCE, NoValueLeft, SequenceValues
 from query.spill.files import Spill
 from query.store.entries import SQL, Reserve
 

@@ -11,12 +11,12 @@ import pytest
 from cli.db.statements import TABLES, TABLES_IN_DETAIL
 from mesh.errors import FreecloudError
 from query.errors import SqlError
-from query.session import rewrites
+from query.session.ddl import rewrites
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.shards.snapshot import buffer_size
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 SETUP = """\
@@ -105,13 +105,13 @@ insert into c values (1, 2, 3)""",
 }
 
 
-def drain(store: Alone) -> None:
+def drain(store: StandaloneStore) -> None:
     store.drain()
     with closing(store.connect()) as connection:
         assert buffer_size(connection)[0] == 0
 
 
-async def connect(store: Alone, role: str = "freecloud") -> SqlSession:
+async def connect(store: StandaloneStore, role: str = "freecloud") -> SqlSession:
     """Open a session at a node of its own, which shares no locks with the others."""
     return await Sessions(store).begin(role, "freecloud", {})
 
@@ -129,8 +129,8 @@ async def outcome(session: SqlSession, text: str) -> object:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Iterator[Alone]:
-    with closing(Alone(tmp_path / "sharded")) as made:
+def store(tmp_path: Path) -> Iterator[StandaloneStore]:
+    with closing(StandaloneStore(tmp_path / "sharded")) as made:
         yield made
 
 
@@ -138,9 +138,9 @@ def store(tmp_path: Path) -> Iterator[Alone]:
 @pytest.mark.parametrize("script", SCRIPTS)
 @pytest.mark.soak_except("unique-pc", "references-pc", "emptying-pc")
 async def test_schema_changes_give_the_results_of_whole_tables(
-    store: Alone, tmp_path: Path, script: str, sharded: str
+    store: StandaloneStore, tmp_path: Path, script: str, sharded: str
 ) -> None:
-    with closing(Alone(tmp_path / "whole")) as other:
+    with closing(StandaloneStore(tmp_path / "whole")) as other:
         ours, whole = await connect(store), await connect(other)
         await run(ours, SETUP.format_map({name: SHARDED * (name in sharded) for name in "pc"}))
         await run(whole, SETUP.format(p="", c=""))
@@ -153,7 +153,7 @@ async def test_schema_changes_give_the_results_of_whole_tables(
 
 
 async def test_a_rewrite_that_cannot_fit_the_buffer_is_refused_early(
-    store: Alone, monkeypatch: pytest.MonkeyPatch
+    store: StandaloneStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     session = await connect(store)
     await run(session, SETUP.format(p=SHARDED, c=""))
@@ -168,7 +168,7 @@ async def test_a_rewrite_that_cannot_fit_the_buffer_is_refused_early(
     await run(session, "alter table p alter x set not null")
 
 
-def before_next_commit(store: Alone, monkeypatch: pytest.MonkeyPatch, text: str, session: SqlSession) -> None:
+def before_next_commit(store: StandaloneStore, monkeypatch: pytest.MonkeyPatch, text: str, session: SqlSession) -> None:
     """Run a statement after another session has computed its commit and before the store applies it."""
     propose: Callable[..., object] = store.propose
 
@@ -195,7 +195,12 @@ RACES = [
 @pytest.mark.parametrize("is_write_first", [False, True])
 @pytest.mark.parametrize(("definition", "write", "sqlstate"), RACES)
 async def test_a_new_key_and_a_row_that_breaks_it_do_not_both_commit_without_locks(
-    store: Alone, monkeypatch: pytest.MonkeyPatch, definition: str, write: str, sqlstate: str, is_write_first: bool
+    store: StandaloneStore,
+    monkeypatch: pytest.MonkeyPatch,
+    definition: str,
+    write: str,
+    sqlstate: str,
+    is_write_first: bool,
 ) -> None:
     one, other = await connect(store), await connect(store)
     await run(one, SETUP.format(p=SHARDED, c=SHARDED) + "\ncreate table d (p int references p)")
@@ -219,7 +224,7 @@ def set_map(entries: str) -> str:
     return f"alter table u set (shard_map = '{{{entries}}}')"
 
 
-async def test_a_directory_entry_changes_only_while_its_value_has_no_rows(store: Alone) -> None:
+async def test_a_directory_entry_changes_only_while_its_value_has_no_rows(store: StandaloneStore) -> None:
     session = await connect(store)
     await run(session, DIRECTORY)
     drain(store)
@@ -242,7 +247,7 @@ async def test_a_directory_entry_changes_only_while_its_value_has_no_rows(store:
 
 @pytest.mark.parametrize("is_write_first", [False, True])
 async def test_a_directory_entry_and_a_row_of_its_value_do_not_both_commit_without_locks(
-    store: Alone, monkeypatch: pytest.MonkeyPatch, is_write_first: bool
+    store: StandaloneStore, monkeypatch: pytest.MonkeyPatch, is_write_first: bool
 ) -> None:
     one, other = await connect(store), await connect(store)
     await run(one, DIRECTORY)
@@ -254,7 +259,7 @@ async def test_a_directory_entry_and_a_row_of_its_value_do_not_both_commit_witho
     assert await refusal(one, "commit") == "40001"
 
 
-async def test_a_table_is_converted_together_with_other_changes(store: Alone) -> None:
+async def test_a_table_is_converted_together_with_other_changes(store: StandaloneStore) -> None:
     session = await connect(store)
     await run(session, SETUP.format(p="", c=""))
     with pytest.raises(SqlError) as raised:
@@ -273,7 +278,7 @@ async def test_a_table_is_converted_together_with_other_changes(store: Alone) ->
     assert await refusal(session, "delete from p") == "23503"
 
 
-async def test_the_default_shards_new_tables_that_have_a_suitable_primary_key(store: Alone) -> None:
+async def test_the_default_shards_new_tables_that_have_a_suitable_primary_key(store: StandaloneStore) -> None:
     session = await connect(store)
     await run(session, "create role r login superuser\nalter role r set freecloud.default_sharding = range")
     session = await connect(store, "r")
@@ -312,7 +317,7 @@ create table h (id int primary key)""",
             await say(session, text)
 
 
-async def test_text_columns_of_a_drained_table_can_be_widened(store: Alone) -> None:
+async def test_text_columns_of_a_drained_table_can_be_widened(store: StandaloneStore) -> None:
     session = await connect(store)
     await run(session, "create table u (k varchar(2) primary key, a varchar(2) unique) with (shard_key = k)")
     await say(session, "insert into u values ('k', 'a')")
@@ -326,7 +331,7 @@ async def test_text_columns_of_a_drained_table_can_be_widened(store: Alone) -> N
         assert await refusal(session, f"alter table u alter {change}") == "0A000"
 
 
-async def test_a_new_key_is_not_committed_after_its_table_became_the_first_sharded_one(store: Alone) -> None:
+async def test_a_new_key_is_not_committed_after_its_table_became_the_first_sharded_one(store: StandaloneStore) -> None:
     definer, writer = await connect(store), await connect(store)
     await run(writer, "create table p (id int primary key, u int)\ninsert into p values (1, 1)")
     await run(definer, "begin\ncreate unique index on p (u)")

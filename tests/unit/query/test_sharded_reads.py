@@ -18,7 +18,7 @@ from query.session.sessions import Sessions
 from query.shards.keys import key_bytes
 from query.shards.messages import Scan, Unusable
 from query.shards.reading import copies, routing, scanning, tables
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say
 
 ROWS = 2000
@@ -67,7 +67,7 @@ CHANGES = [
 class Mesh:
     """A store with five holders, two sessions, and a record of the scans that they request."""
 
-    def __init__(self, store: Alone, session: SqlSession, other: SqlSession) -> None:
+    def __init__(self, store: StandaloneStore, session: SqlSession, other: SqlSession) -> None:
         self.store, self.session, self.other = store, session, other
         self.scans: list[tuple[str, Scan]] = []
         self.intercept: Callable[[str, Scan], Future[object] | None] = lambda holder, request: None
@@ -100,7 +100,7 @@ class Mesh:
 def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mesh]:
     monkeypatch.setattr(routing, "_avoided", {})
     monkeypatch.setattr(routing, "HEDGE_S", 3600)
-    with closing(Alone(tmp_path, holders=5)) as store:
+    with closing(StandaloneStore(tmp_path, holders=5)) as store:
         node = Sessions(store)
         yield Mesh(store, *[trio.run(node.begin, "freecloud", "freecloud", {}) for _ in range(2)])
 

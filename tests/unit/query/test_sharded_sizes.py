@@ -6,14 +6,14 @@ from contextlib import closing
 from pathlib import Path
 
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import say
 
 ROWS, ROW_BYTES = 500, 1000
 
 
 async def test_the_size_of_a_drained_table_is_that_of_its_rows(tmp_path: Path) -> None:
-    with closing(Alone(tmp_path, holders=4)) as store:
+    with closing(StandaloneStore(tmp_path, holders=4)) as store:
         session = await Sessions(store).begin("freecloud", "freecloud", {})
         rows = f"select i, repeat('x', {ROW_BYTES}) from generate_series(1, {ROWS}) i"
         await say(session, f"create table t with (shard_key = i) as {rows}")

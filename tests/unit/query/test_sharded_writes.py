@@ -17,7 +17,7 @@ from query.session.sessions import Sessions
 from query.shards import snapshot
 from query.shards.reading import routing
 from query.shards.writing import full_buffer
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.tiers import sized
 from tests.unit.query.clients import ask, refusal, say
 from tests.unit.query.worker_within import hand_over_all
@@ -30,7 +30,7 @@ class Mesh:
     """One store with real holders. Each session has its own lock table, so only certification orders them."""
 
     def __init__(self, folder: Path, holders: int = 1) -> None:
-        self.store = Alone(folder, holders=holders)
+        self.store = StandaloneStore(folder, holders=holders)
         self.requests = 0
         self.threads: set[int] = set()
         self._ask = self.store.holders.ask

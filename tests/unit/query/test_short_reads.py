@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError
-from query.execution import short_reads
-from query.execution.plans import PreparedStatement
+from query.execution.fast_path import short_reads
+from query.execution.planning.plans import PreparedStatement
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from query.types import Value
 from tests.unit.query.clients import refusal, say
 
@@ -25,7 +25,7 @@ MEASURED = (
 BY_KEY = "select price from t where id = $1"
 
 
-class Leading(Alone):
+class Leading(StandaloneStore):
     """A node that leads for as long as it is told."""
 
     lease: Sequence[bool] = ()

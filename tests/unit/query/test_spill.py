@@ -17,13 +17,13 @@ import trio
 
 from daemon.config.limits import NodeLimits
 from query.errors import SqlError
-from query.execution.turns import Turns
-from query.execution.whole_writes import WholeWrites
+from query.execution.fairness import SlowStatements
+from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWrites
 from query.limits import Limit
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.spill.files import BLOCK_BYTES, MIB, SEALED_BYTES, Spill, SpillFile, SpillLimits
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.e2e.cluster import wait_until
 from tests.unit.daemon.test_database import served
 from tests.unit.query.clients import refusal, say
@@ -52,7 +52,7 @@ def unnamed(folder: Path, process: str = "self") -> list[Path]:
 
 
 async def short_of_memory(folder: Path, **limits: int) -> SqlSession:
-    store = Alone(folder)
+    store = StandaloneStore(folder)
     store.spill.limits = replace(SpillLimits(sort_bytes=MIB), **limits)
     return await Sessions(store).begin("freecloud", "freecloud", {})
 
@@ -150,7 +150,7 @@ async def test_the_views_of_many_changed_tables_stay_in_memory(tmp_path: Path) -
 
 async def test_a_write_that_must_not_be_ended_does_not_spill(tmp_path: Path) -> None:
     session = await short_of_memory(tmp_path, bytes_max=0)
-    writes = WholeWrites(session.state.connection.sqlite)
+    writes = UninterruptibleWrites(session.state.connection.sqlite)
     writes.run("CREATE TABLE main.x (t)")
     writes.run_all("INSERT INTO x VALUES (?)", [("secret" * 150,)] * COUNT)
     writes.run_sorting("CREATE INDEX i ON x (t)")
@@ -172,7 +172,7 @@ async def test_a_sort_in_memory_is_made_of_short_runs_between_which_it_can_be_en
             trio.from_thread.run_sync(session.cancel)
 
     monkeypatch.setattr("query.spill.connections._File.xWrite", cancel)
-    monkeypatch.setattr(Turns, "gives", lambda *_: False)  # it is in a thread, however quick the machine is
+    monkeypatch.setattr(SlowStatements, "gives", lambda *_: False)  # it is in a thread, however quick the machine is
     assert await refusal(session, query) == "57014"
     assert sum(written) < 5 * MIB
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from query.errors import SqlError
-from query.execution import rules
+from query.execution.writing import constraints
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
 from query.spill.files import MIB, SpillLimits
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_spill import unnamed
 from tests.unit.query.worker_within import hand_over_all
@@ -40,21 +40,23 @@ async def copy(session: SqlSession, sent: bytes, table: str = "t") -> None:
 
 
 @pytest.fixture(params=["here", "in the worker"])
-def store(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Alone:
+def store(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> StandaloneStore:
     if request.param != "here":
         hand_over_all(monkeypatch, to_and_fro=True)
         monkeypatch.setattr("query.worker.session.WorkerSession.copied_together", 1024)
-    made = Alone(tmp_path)
+    made = StandaloneStore(tmp_path)
     made.spill.limits = SpillLimits(sort_bytes=MIB)
     return made
 
 
-async def begin(store: Alone) -> SqlSession:
+async def begin(store: StandaloneStore) -> SqlSession:
     return await Sessions(store).begin("freecloud", "freecloud", {})
 
 
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ"])
-async def test_rows_on_disk_are_encrypted_and_can_be_changed(store: Alone, tmp_path: Path, isolation: str) -> None:
+async def test_rows_on_disk_are_encrypted_and_can_be_changed(
+    store: StandaloneStore, tmp_path: Path, isolation: str
+) -> None:
     session = await begin(store)
     await say(session, TABLE)
     await say(session, f"BEGIN ISOLATION LEVEL {isolation}")
@@ -73,7 +75,7 @@ async def test_rows_on_disk_are_encrypted_and_can_be_changed(store: Alone, tmp_p
 
 
 @pytest.mark.parametrize(("last", "sqlstate"), [(b"7\tagain\n", "23505"), (b"seven\tbad\n", "22P02")])
-async def test_a_wrong_last_line_stores_nothing(store: Alone, last: bytes, sqlstate: str) -> None:
+async def test_a_wrong_last_line_stores_nothing(store: StandaloneStore, last: bytes, sqlstate: str) -> None:
     session = await begin(store)
     await say(session, TABLE)
     with pytest.raises(SqlError) as raised:
@@ -84,7 +86,7 @@ async def test_a_wrong_last_line_stores_nothing(store: Alone, last: bytes, sqlst
     assert await say(session, TOTALS) == [(10, 9)]
 
 
-async def test_a_savepoint_takes_back_rows_on_disk(store: Alone) -> None:
+async def test_a_savepoint_takes_back_rows_on_disk(store: StandaloneStore) -> None:
     session = await begin(store)
     for text in (TABLE, "BEGIN", "INSERT INTO t VALUES (-1, 'kept')", "SAVEPOINT s"):
         await say(session, text)
@@ -95,7 +97,7 @@ async def test_a_savepoint_takes_back_rows_on_disk(store: Alone) -> None:
     assert await say(session, TOTALS) == [(6, 4)]
 
 
-async def test_schema_changes_see_rows_on_disk(store: Alone) -> None:
+async def test_schema_changes_see_rows_on_disk(store: StandaloneStore) -> None:
     session = await begin(store)
     for text in ("CREATE TABLE t (id int, note text)", "BEGIN"):
         await say(session, text)
@@ -109,7 +111,9 @@ async def test_schema_changes_see_rows_on_disk(store: Alone) -> None:
     assert await say(session, TOTALS) == [(ROWS, "999")]
 
 
-async def test_a_temporary_table_keeps_its_rows_on_disk_until_it_is_dropped(store: Alone, tmp_path: Path) -> None:
+async def test_a_temporary_table_keeps_its_rows_on_disk_until_it_is_dropped(
+    store: StandaloneStore, tmp_path: Path
+) -> None:
     session = await begin(store)
     await say(session, TABLE)
     await say(session, "CREATE TEMP TABLE staging (id int, note text)")
@@ -122,7 +126,7 @@ async def test_a_temporary_table_keeps_its_rows_on_disk_until_it_is_dropped(stor
     assert await say(session, TOTALS) == [(2 * ROWS, 2 * ROWS - 1)]
 
 
-async def test_the_file_counts_towards_the_spill_limit(store: Alone) -> None:
+async def test_the_file_counts_towards_the_spill_limit(store: StandaloneStore) -> None:
     session = await begin(store)
     spill = store.spill
     spill.limits = replace(spill.limits, bytes_max=MIB)
@@ -132,9 +136,11 @@ async def test_the_file_counts_towards_the_spill_limit(store: Alone) -> None:
     assert await say(session, TOTALS) == [(0, None)]
 
 
-async def test_the_store_checks_keys_that_were_too_many_to_lock(store: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_store_checks_keys_that_were_too_many_to_lock(
+    store: StandaloneStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     session = await begin(store)
-    monkeypatch.setattr(rules, "LOCKED_ROWS_MAX", 100)
+    monkeypatch.setattr(constraints, "LOCKED_ROWS_MAX", 100)
     other = await session.state.shared.begin("freecloud", "freecloud", {})
     for text in (TABLE, "BEGIN"):
         await say(session, text)
@@ -144,7 +150,7 @@ async def test_the_store_checks_keys_that_were_too_many_to_lock(store: Alone, mo
     assert await say(other, TOTALS) == [(1, ROWS - 1)]
 
 
-async def test_a_new_foreign_key_finds_copied_rows_by_an_index(store: Alone) -> None:
+async def test_a_new_foreign_key_finds_copied_rows_by_an_index(store: StandaloneStore) -> None:
     session = await begin(store)
     for text in ("BEGIN", "CREATE TABLE t (id int, note text)", "CREATE TABLE child AS SELECT 7 AS id"):
         await say(session, text)
@@ -157,7 +163,7 @@ async def test_a_new_foreign_key_finds_copied_rows_by_an_index(store: Alone) -> 
 
 
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK", "an error"])
-async def test_a_transaction_ends_while_a_query_reads_rows_on_disk(store: Alone, end: str) -> None:
+async def test_a_transaction_ends_while_a_query_reads_rows_on_disk(store: StandaloneStore, end: str) -> None:
     session = await begin(store)
     for text in (TABLE, "BEGIN"):
         await say(session, text)

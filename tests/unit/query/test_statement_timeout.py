@@ -12,7 +12,7 @@ from query.errors import SqlError
 from query.prepared import Row
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 LONG = "select count(*) from generate_series(1, 100000) a, generate_series(1, 100000) b"
 
@@ -24,7 +24,7 @@ async def rows(session: SqlSession, text: str) -> Sequence[Row]:
 
 @pytest.mark.parametrize("text", [LONG, "select pg_sleep(1000)"])
 async def test_a_statement_ends_when_its_time_is_up_or_when_it_is_cancelled(tmp_path: Path, text: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {"statement_timeout": "50ms"})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {"statement_timeout": "50ms"})
     with pytest.raises(SqlError, match="canceling statement due to statement timeout") as ended:
         await rows(session, text)
     assert ended.value.sqlstate == "57014"
@@ -45,7 +45,7 @@ async def test_a_statement_ends_when_its_time_is_up_or_when_it_is_cancelled(tmp_
 
 async def test_the_time_of_the_last_statement_does_not_end_the_commit_behind_it(tmp_path: Path) -> None:
     """SQLite looks at the clock in whatever is done on the connection; a client may think between two statements."""
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     for text in (
         "create table t (n int)",
         "begin",

@@ -13,9 +13,9 @@ from query.catalog.definitions import CATALOG, View
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
 from query.store.catalog import DATABASE, OWNER
 from query.store.entries import SQL, Commit, ObjectChange
+from query.store.standalone import StandaloneStore
 
 
 async def rows_of(session: SqlSession, text: str) -> list[object]:
@@ -27,7 +27,7 @@ async def rows_of(session: SqlSession, text: str) -> list[object]:
 
 async def session_with_view(folder: Path, query: str) -> SqlSession:
     """Open a session on a store whose view `v` has this text, which no statement has checked."""
-    store = Alone(folder)
+    store = StandaloneStore(folder)
     session = await Sessions(store).begin(OWNER.name, DATABASE.name, {})
     for text in ("create table t (s text)", "insert into t values ('a'), ('b')", "create view v as table t"):
         await rows_of(session, text)

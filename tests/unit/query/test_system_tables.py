@@ -11,16 +11,16 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from query.context.settings import Moment
+from query.context.settings import StatementContext
 from query.errors import SqlError
 from query.parse.statement import split
 from query.prepared import Row
 from query.resolution.system_rows import system_relations
-from query.session.asked import Asked
+from query.session.services.function_services import FunctionServices
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
 from query.store.catalog import DATABASE, OWNER
+from query.store.standalone import StandaloneStore
 from query.system.all import find
 from query.system.library import seen_at
 from query.system.names import parts_of, qualified
@@ -42,7 +42,7 @@ async def asked(session: SqlSession, text: str) -> Sequence[Row]:
 @asynccontextmanager
 async def shop(folder: Path) -> AsyncIterator[SqlSession]:
     """A session in a database with tables of all kinds."""
-    session = await Sessions(Alone(folder)).begin(OWNER.name, DATABASE.name, {})
+    session = await Sessions(StandaloneStore(folder)).begin(OWNER.name, DATABASE.name, {})
     for statement in split(SHOP.read_text()):
         await asked(session, statement)
     yield session
@@ -65,7 +65,11 @@ async def test_what_is_looked_up_by_a_number_is_what_looking_at_all_rows_finds(t
         await asked(session, "begin")
         await asked(session, "select 1")
         path = ("public",)
-        seen = seen_at(Moment(user=OWNER.name, database=DATABASE.name, search_path=path, session=Asked(session.state)))
+        seen = seen_at(
+            StatementContext(
+                user=OWNER.name, database=DATABASE.name, search_path=path, session=FunctionServices(session.state)
+            )
+        )
         for relation in system_relations():
             try:
                 all_rows, rows_with = find(relation)
@@ -89,7 +93,7 @@ async def test_a_query_takes_values_of_a_sequence_however_many_it_wants(tmp_path
 
 @pytest.mark.parametrize("is_in_a_thread", [False, True])
 async def test_who_sleeps_can_be_woken_by_another_session(tmp_path: Path, is_in_a_thread: bool) -> None:
-    sessions = Sessions(Alone(tmp_path))
+    sessions = Sessions(StandaloneStore(tmp_path))
     sleeper, other = [await sessions.begin(OWNER.name, DATABASE.name, {}) for _ in range(2)]
 
     async def sleep() -> None:

@@ -12,7 +12,7 @@ import trio
 
 from query.channel.messages import TenuresKnown
 from query.errors import SqlError
-from query.locking.permits import STREAM
+from query.locking.insert_locks import STREAM
 from query.session.session import SqlSession
 from query.store.entries import TENURES_LEVEL, level_of
 from tests.unit.query.clients import ask, say

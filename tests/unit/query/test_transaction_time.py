@@ -8,7 +8,7 @@ import pytest
 
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 
 async def ask(session: SqlSession, text: str) -> object:
@@ -20,7 +20,7 @@ async def ask(session: SqlSession, text: str) -> object:
 
 @pytest.mark.parametrize("end", ["commit", "rollback", "commit and chain"])
 async def test_each_transaction_has_a_time_of_its_own_and_its_statements_share_it(tmp_path: Path, end: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     before = await ask(session, "select now()")
     await ask(session, "begin")
     first = await ask(session, "select now()")

@@ -13,15 +13,15 @@ import pytest
 import trio
 
 from bench.sql_hostile import STATEMENTS
-from query.context.interrupts import CpuBudget, NotBrief, call_briefly, run_until
+from query.context.interrupts import CpuBudget, CpuBudgetExceeded, call_briefly, run_until
 from query.errors import SqlError
-from query.execution.plans import understand
-from query.execution.runner import Runner, TakesLong
-from query.execution.turns import PASSES, Turns, spare_a_processor
+from query.execution.fairness import PASSES, SlowStatements, spare_a_processor
+from query.execution.planning.plans import understand
+from query.execution.runner import NeedsWorker, Runner
 from query.functions.regular_expressions import matches
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 
 LONG = "select regexp_count(repeat('a', 60000000), 'a')"
 """Many minutes in one call."""
@@ -33,7 +33,7 @@ async def ask(session: SqlSession, text: str) -> object:
 
 
 async def test_a_function_that_takes_long_keeps_nobody_waiting_and_ends_in_time(tmp_path: Path) -> None:
-    sessions = Sessions(Alone(tmp_path))
+    sessions = Sessions(StandaloneStore(tmp_path))
     patient = await sessions.begin("freecloud", "freecloud", {})
     busy = await sessions.begin("freecloud", "freecloud", {})
     async with trio.open_nursery() as nursery:
@@ -84,7 +84,7 @@ def clocks(monkeypatch: pytest.MonkeyPatch) -> Clocks:
 async def test_a_statement_is_not_long_because_the_process_stood_still_once(
     clocks: Clocks, stops: int, used_s: float, is_long: bool
 ) -> None:
-    turns = Turns()
+    turns = SlowStatements()
     runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
 
     def job() -> None:
@@ -94,14 +94,14 @@ async def test_a_statement_is_not_long_because_the_process_stood_still_once(
 
     runner.begin_statement(7)
     runner.may_leave = lambda: True
-    with pytest.raises(TakesLong) if is_long else nullcontext():
+    with pytest.raises(NeedsWorker) if is_long else nullcontext():
         await runner.run(job)
     assert turns.gives(7) is not is_long
 
 
 @pytest.mark.parametrize("used_s", [0.0, 1.0])
 async def test_a_statement_comes_back_to_the_loop_if_its_thread_has_only_waited(clocks: Clocks, used_s: float) -> None:
-    turns = Turns()
+    turns = SlowStatements()
     runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
 
     def job() -> None:
@@ -117,7 +117,7 @@ async def test_a_statement_comes_back_to_the_loop_if_its_thread_has_only_waited(
 
 @pytest.mark.usefixtures("clocks")
 async def test_a_statement_that_was_too_long_is_not_tried_on_the_loop_again_and_again() -> None:
-    turns, at = Turns(), []
+    turns, at = SlowStatements(), []
     runner = Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), turns)
 
     def job() -> None:
@@ -147,7 +147,7 @@ def test_who_computes_for_long_leaves_one_processor_to_others_but_not_the_last()
 
 
 async def test_a_slow_call_of_constants_is_left_to_the_execution(tmp_path: Path) -> None:
-    sessions = Sessions(Alone(tmp_path))
+    sessions = Sessions(StandaloneStore(tmp_path))
     session = await sessions.begin("freecloud", "freecloud", {})
     assert await ask(session, r"select length(regexp_replace(repeat('ab', 5000), '(a|ab)(b?)', '\1.', 'g'))") == 15_000
     await ask_nothing(session, "set statement_timeout = '10s'")
@@ -172,7 +172,7 @@ async def test_what_doubles_with_each_level_is_refused_before_it_is_large(tmp_pa
     def nested(levels: int) -> str:
         return form.format(nested(levels - 1)) if levels else "x"
 
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     assert await ask(session, f"select {nested(6)} from (values (1), (1)) v (x)") == 1
     with pytest.raises(SqlError, match="stack depth limit exceeded"):
         await ask(session, f"select {nested(20)} from (values (1), (1)) v (x)")
@@ -184,7 +184,10 @@ async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
             call_briefly(sum, (range(10_000),), 3600)
         return "aside"
 
-    assert await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), Turns())) == "aside"
+    assert (
+        await understand("", job, Runner(apsw.Connection(":memory:"), trio.CapacityLimiter(1), SlowStatements()))
+        == "aside"
+    )
 
 
 @pytest.mark.parametrize(
@@ -194,7 +197,7 @@ async def test_a_short_text_that_takes_long_is_understood_in_a_thread() -> None:
 )
 def test_much_work_of_re2_is_not_begun_on_the_loop_for_nothing_would_end_it(text: str, pattern: str) -> None:
     assert run_until(CpuBudget(3600), lambda: call_briefly(matches, ("é", r"\w+"), 3600)) == 1
-    with pytest.raises(NotBrief):
+    with pytest.raises(CpuBudgetExceeded):
         call_briefly(matches, (text, pattern), 3600)
     with pytest.raises(apsw.InterruptError):
         run_until(CpuBudget(3600), lambda: matches(text, pattern))
@@ -217,7 +220,7 @@ def test_too_much_work_of_re2_is_refused(text: str, pattern: str) -> None:
     ["factorial(2000)", "sqrt(1e6000)", "gcd(1e6000, 7)", "exp(900.0)", "repeat('é', 30000) ILIKE repeat('%a', 50)"],
 )
 async def test_a_long_library_call_leaves_the_loop_before_it_begins(tmp_path: Path, call: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     session.state.tools.runner.turn_s = 3600
     assert await ask(session, f"select {call}") is not None
     assert session.state.tools.runner.was_aside
@@ -225,6 +228,6 @@ async def test_a_long_library_call_leaves_the_loop_before_it_begins(tmp_path: Pa
 
 @pytest.mark.parametrize(("type_", "end"), [("numeric", "x"), ("float8", "x"), ("regclass", "")])
 async def test_a_million_digits_are_refused_without_backtracking(tmp_path: Path, type_: str, end: str) -> None:
-    session = await Sessions(Alone(tmp_path)).begin("freecloud", "freecloud", {})
+    session = await Sessions(StandaloneStore(tmp_path)).begin("freecloud", "freecloud", {})
     with pytest.raises(SqlError, match=r"invalid input syntax|out of range"):
         await ask(session, f"select (repeat('1', 1000000) || '{end}')::{type_}")

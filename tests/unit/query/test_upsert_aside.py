@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from query.execution.changing import Changing, Outcome
+from query.execution.writing.row_evaluator import Outcome, RowEvaluator
 from query.session.session import SqlSession
 from tests.unit.query.clients import refusal, say
 from tests.unit.query.test_mesh_locks import ADD, READ, UPSERT, do, three, waiting
@@ -94,9 +94,9 @@ async def test_the_same_key_may_come_twice_just_when_it_was_looked_for(
 ) -> None:
     nodes = await three(tmp_path)
     one, other = await nodes.at(0), await nodes.at(0)
-    find, left = Changing.find, [UPSERT, UPSERT]
+    find, left = RowEvaluator.find, [UPSERT, UPSERT]
 
-    def overtaken(changing: Changing, *given: Any) -> Outcome:
+    def overtaken(changing: RowEvaluator, *given: Any) -> Outcome:
         if not left or changing._connection is not one.state.tools.connection:
             return find(changing, *given)
         trio.from_thread.run(say, other, REMOVE)
@@ -104,7 +104,7 @@ async def test_the_same_key_may_come_twice_just_when_it_was_looked_for(
         trio.from_thread.run(say, other, left.pop())
         return found
 
-    monkeypatch.setattr(Changing, "find", overtaken)
+    monkeypatch.setattr(RowEvaluator, "find", overtaken)
     overtake(one, monkeypatch, partial(do, other))
     await do(one, "BEGIN", UPSERT, "COMMIT")
     assert await say(one, COUNT) == [(2,)]

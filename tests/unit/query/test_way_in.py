@@ -8,7 +8,7 @@ import pytest
 
 from query.errors import SqlError
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.test_client_habits import ask, begun
 
 
@@ -23,7 +23,7 @@ async def test_the_owner_stays_a_superuser_who_can_log_in(tmp_path: Path, change
 
 @pytest.mark.parametrize("setting", ["role = gone", "default_transaction_read_only = on"])
 async def test_he_can_take_back_what_his_sessions_begin_with(tmp_path: Path, setting: str) -> None:
-    sessions = Sessions(Alone(tmp_path))
+    sessions = Sessions(StandaloneStore(tmp_path))
     for script in (
         f"create role gone; alter role freecloud set {setting}; drop role gone",
         "begin read write; alter role freecloud reset all; commit",

@@ -9,7 +9,7 @@ import pytest
 from query.errors import SqlError
 from query.session.session import SqlSession
 from query.session.sessions import Sessions
-from query.store.alone import Alone
+from query.store.standalone import StandaloneStore
 from tests.unit.query.forbidden import BELOW, MADE, MAY, REFUSALS, WAYS, each_of
 
 
@@ -21,7 +21,7 @@ async def ask(session: SqlSession, text: str) -> object:
 
 
 async def some_sessions(tmp_path: Path) -> Sessions:
-    made = Sessions(Alone(tmp_path))
+    made = Sessions(StandaloneStore(tmp_path))
     owner = await made.begin("freecloud", "freecloud", {})
     for text in MADE.split("|"):
         await ask(owner, text)

@@ -16,9 +16,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bench.processes import processes
-from query.execution.row_numbers import PAGE, RowNumbers
+from query.execution.concurrency.row_numbers import PAGE, RowNumbers
 from query.store.catalog import DATABASE, OWNER
-from query.worker.leaving import OF_THE_SESSION, TABLES_OF_THE_SESSION, may_leave
+from query.worker.eligibility import OF_THE_SESSION, TABLES_OF_THE_SESSION, may_leave
 from tests.e2e.cluster import wait_until
 from tests.unit.daemon.test_database import Served, served
 from tests.unit.query.clients import say, sessions_at

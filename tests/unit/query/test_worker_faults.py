@@ -10,8 +10,8 @@ import trio
 
 from mesh.errors import OutcomeUnknown
 from query.session.session import SqlSession
-from query.worker.executing import Executing
-from query.worker.messages import Message, WorkLine
+from query.worker.messages import Message, WorkerChannel
+from query.worker.server import WorkerServer
 from tests.unit.query.clients import say, sessions_at
 from tests.unit.query.test_handing_over import answer
 from tests.unit.query.test_mesh_locks import do
@@ -49,14 +49,14 @@ async def may_have_added(session: SqlSession) -> set[int]:
 async def test_rows_are_as_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str, level: str) -> None:
     hand_over_all(monkeypatch, to_and_fro=False)
     one, other = await sessions_at(tmp_path, 2)
-    run, send, life, left = Executing.run, WorkLine.say, trio.CancelScope(), 0
+    run, send, life, left = WorkerServer.run, WorkerChannel.say, trio.CancelScope(), 0
 
-    async def mortal(executing: Executing) -> None:
+    async def mortal(executing: WorkerServer) -> None:
         nonlocal life
         with trio.CancelScope() as life:
             await run(executing)
 
-    def counted(line: WorkLine, message: Message) -> None:
+    def counted(line: WorkerChannel, message: Message) -> None:
         nonlocal left
         left -= 1
         if left == 0 and fault == "kill":
@@ -66,8 +66,8 @@ async def test_rows_are_as_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
         if left == 0:
             one.cancel()
 
-    monkeypatch.setattr(Executing, "run", mortal)
-    monkeypatch.setattr(WorkLine, "say", counted)
+    monkeypatch.setattr(WorkerServer, "run", mortal)
+    monkeypatch.setattr(WorkerChannel, "say", counted)
     await do(one, "CREATE TABLE t (id serial PRIMARY KEY, n int)", "INSERT INTO t (n) VALUES (0)")
     await say(one, f"SET default_transaction_isolation = '{level}'")
     for step in count(1):

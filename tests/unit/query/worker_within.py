@@ -15,14 +15,14 @@ import trio
 
 from query.access import Access
 from query.channel.messages import Begin
-from query.execution.plans import LONG_PLANS
-from query.execution.prompt import PromptTransaction
+from query.execution.fast_path.fast_transaction import FastPathTransaction
+from query.execution.planning.plans import LONG_PLANS
 from query.pgwire.limits import WireLimits
-from query.session import away
+from query.session.dispatch import offload
 from query.session.sessions import Sessions
-from query.worker.asking import Worker
-from query.worker.executing import Executing
-from query.worker.messages import WorkLine
+from query.worker.client import Worker
+from query.worker.messages import WorkerChannel
+from query.worker.server import WorkerServer
 from tests.unit.query.always_away import NoTurns, not_at_once
 
 AS_IT_IS = Sessions.__init__
@@ -39,12 +39,12 @@ class Tasks:
         trio.lowlevel.spawn_system_task(self._work, socket.socket(fileno=os.dup(descriptors[1])))
 
     async def _work(self, end: socket.socket) -> None:
-        line, sessions = WorkLine(end), Sessions.__new__(Sessions)
+        line, sessions = WorkerChannel(end), Sessions.__new__(Sessions)
         AS_IT_IS(sessions, self._access, long_plans=LONG_PLANS)
         with end:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(line.run)
-                await Executing(line, sessions).run()
+                await WorkerServer(line, sessions).run()
                 nursery.cancel_scope.cancel()
 
 
@@ -59,10 +59,10 @@ def hand_over_all(monkeypatch: pytest.MonkeyPatch, *, to_and_fro: bool) -> None:
         trio.lowlevel.spawn_system_task(worker.run)
 
     monkeypatch.setattr(Sessions, "__init__", begin)
-    monkeypatch.setattr(PromptTransaction, "own_few", not_at_once)
-    monkeypatch.setattr(PromptTransaction, "change_now", not_at_once)
+    monkeypatch.setattr(FastPathTransaction, "own_few", not_at_once)
+    monkeypatch.setattr(FastPathTransaction, "change_now", not_at_once)
     if not to_and_fro:
-        monkeypatch.setattr(away, "FETCHED_ROWS", -1)
+        monkeypatch.setattr(offload, "FETCHED_ROWS", -1)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

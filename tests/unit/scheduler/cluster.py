@@ -28,7 +28,7 @@ from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.names import NodeId, node_id_of
 from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest
-from scheduler.planning.model import ClusterView, NodeFacts, Plan, Sightings
+from scheduler.planning.model import ClusterView, LeaderObservations, NodeFacts, Plan
 from scheduler.planning.one_offs import observe_runs
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.timers import observe
@@ -86,7 +86,7 @@ class Cluster:
     broken: set[tuple[str, int]] = field(default_factory=set)  # releases that never become healthy
     index: int = 0
     now: float = 1000.0
-    seen: Sightings = field(default_factory=lambda: Sightings(led_since=0.0))
+    seen: LeaderObservations = field(default_factory=lambda: LeaderObservations(led_since=0.0))
     wall_ms: int = WALL_MS
     hosted: set[NodeId] = field(default_factory=set)
     runs: Runs = field(init=False)
@@ -191,7 +191,7 @@ class Cluster:
         return made
 
     def new_leader(self) -> None:
-        self.seen = Sightings(led_since=self.now)
+        self.seen = LeaderObservations(led_since=self.now)
 
     # --- what the nodes do ------------------------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from scheduler.runtimes.cgroups import find_control_groups
-from scheduler.runtimes.sandbox import Rung, Sandbox
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import probe_rung
 from tests.unit.scheduler_runtime.launching import MOUTH
 
@@ -19,7 +19,7 @@ GROUPS = find_control_groups(f"test-{os.getpid()}")
 atexit.register(GROUPS.release)
 
 
-async def rung(which: Rung, home: Path) -> Sandbox:
+async def rung(which: SandboxLevel, home: Path) -> Sandbox:
     # Tests that run side by side must not share a uid: its processes are counted together.
     sandbox, why = await probe_rung(which, home / "apps", seed=f"test-{os.getpid()}", groups=GROUPS)
     if sandbox is None:

@@ -15,12 +15,14 @@ from scheduler.agent.disk_watch import DiskWatch
 from scheduler.builds import workspace
 from scheduler.builds.programs import SYSTEM_PATH, has_system_program
 from scheduler.runtimes.logs import log_path, read_tail
-from scheduler.runtimes.sandbox import Rung, Sandbox
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 from tests.tools.package_index import npm_tarball, wheel
 from tests.unit.scheduler_runtime import rungs
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 
-RUNGS = pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.UID, Rung.LANDLOCK], ids=lambda which: which.value)
+RUNGS = pytest.mark.parametrize(
+    "which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK], ids=lambda which: which.value
+)
 needs_npm = pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed")
 
 
@@ -38,7 +40,7 @@ class VendoredSources(Sources):
         (folder / "vendor" / "greeting.tgz").write_bytes(npm_tarball())
 
 
-async def rung(which: Rung, home: Path) -> Sandbox:
+async def rung(which: SandboxLevel, home: Path) -> Sandbox:
     (home / "apps").mkdir()
     return await rungs.rung(which, home)
 
@@ -63,7 +65,7 @@ async def failure_of(home: Path, keys: str, files: dict[str, str] | None = None)
 
 @RUNGS
 @pytest.mark.soak_except("bubblewrap", "landlock")
-async def test_replicas_get_their_own_copy_of_one_build(open_home: Path, which: Rung) -> None:
+async def test_replicas_get_their_own_copy_of_one_build(open_home: Path, which: SandboxLevel) -> None:
     build = 'od -An -N8 -tx8 /dev/urandom > id; echo "$MODE $TOKEN" | tee seen; ln -s "$PWD/id" link; mkfifo pipe'
     keys = f"build: {json.dumps(build)}\nenv: {{MODE: fast}}\nsecrets: [TOKEN]\n"
     sandbox = await rung(which, open_home)
@@ -89,7 +91,7 @@ async def test_replicas_get_their_own_copy_of_one_build(open_home: Path, which: 
 
 @RUNGS
 @pytest.mark.soak_except("uid")
-async def test_a_build_cannot_write_to_another_apps_cache(open_home: Path, which: Rung) -> None:
+async def test_a_build_cannot_write_to_another_apps_cache(open_home: Path, which: SandboxLevel) -> None:
     ledger = LocalLedger()
     async with Node(open_home, ledger, VendoredSources(), sandbox=await rung(which, open_home)).running() as node:
         ledger.deploy(MANIFEST.replace("web", "other") + "build: mkdir $PIP_CACHE_DIR\n", "source")
@@ -176,7 +178,7 @@ async def test_a_wheel_in_the_source_needs_no_leading_dot(tmp_path: Path) -> Non
 @pytest.mark.soak
 async def test_a_build_can_add_packages_with_pip(open_home: Path) -> None:
     sources = VendoredSources({"app.py": "import greeting\n" + SERVER})
-    sandbox = await rung(Rung.BUBBLEWRAP, open_home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, open_home)
     async with Node(open_home, LocalLedger(), sources, sandbox=sandbox).running() as node:
         start(node, "build: pip install --no-index vendor/*.whl\n")
         await node.until_healthy("web-1", restarts=0)
@@ -205,9 +207,9 @@ build-system = { requires = [], build-backend = "backend", backend-path = ["."] 
 
 @RUNGS
 @pytest.mark.soak_except("bubblewrap")
-@pytest.mark.skipif(not has_system_program("npm", Rung.BUBBLEWRAP), reason="npm is not installed under /usr")
+@pytest.mark.skipif(not has_system_program("npm", SandboxLevel.BUBBLEWRAP), reason="npm is not installed under /usr")
 async def test_node_from_a_version_manager_runs_npm_ci(
-    open_home: Path, which: Rung, monkeypatch: pytest.MonkeyPatch
+    open_home: Path, which: SandboxLevel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The version manager is a double: a launcher script, and a copy of the system's Node.js in nvm's layout."""
     prefix, shims, home = open_home / "versions" / "20", open_home / "shims", open_home / "home"

@@ -16,7 +16,7 @@ from gossip.record import ReplicaHealth
 from scheduler.agent.runner import folders_under
 from scheduler.builds.store import KEPT_PER_APP, MARK, discard_unused
 from scheduler.runtimes.logs import log_path, read_tail
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import probe_rung
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.rungs import GROUPS
@@ -47,9 +47,9 @@ def sources() -> Sources:
     return made
 
 
-@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.LANDLOCK], ids=lambda which: which.value)
+@pytest.mark.parametrize("which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.LANDLOCK], ids=lambda which: which.value)
 async def test_dependencies_are_installed_once_and_used_by_every_replica(
-    open_home: Path, sources: Sources, which: Rung
+    open_home: Path, sources: Sources, which: SandboxLevel
 ) -> None:
     (open_home / "apps").mkdir()
     sandbox, why = await probe_rung(which, open_home / "apps", seed="test", groups=GROUPS)
@@ -72,9 +72,11 @@ async def test_dependencies_are_installed_once_and_used_by_every_replica(
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.UID, Rung.LANDLOCK], ids=lambda which: which.value)
+@pytest.mark.parametrize(
+    "which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK], ids=lambda which: which.value
+)
 async def test_what_an_app_makes_of_its_requirements_is_installed_for_nobody(
-    open_home: Path, sources: Sources, which: Rung
+    open_home: Path, sources: Sources, which: SandboxLevel
 ) -> None:
     """The app's other replicas share the environment."""
     (open_home / "apps").mkdir()
@@ -101,7 +103,7 @@ async def test_what_an_app_makes_of_its_requirements_is_installed_for_nobody(
 
 async def test_a_new_replica_uses_the_environment_of_an_older_version(open_home: Path, sources: Sources) -> None:
     (open_home / "apps").mkdir()
-    sandbox, why = await probe_rung(Rung.LANDLOCK, open_home / "apps", seed="test", groups=GROUPS)
+    sandbox, why = await probe_rung(SandboxLevel.LANDLOCK, open_home / "apps", seed="test", groups=GROUPS)
     if sandbox is None:
         pytest.skip(f"no landlock on this machine: {why}")
     text, python = "--no-index\ngreeting\n", sandbox.interpreter.path

@@ -16,7 +16,7 @@ from scheduler.runtimes.cgroups import find_control_groups, folder_of
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime, numbers_in
 from scheduler.runtimes.runtime import ResourceLimits
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import RotatedLog
@@ -26,7 +26,7 @@ from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_a_fork_bomb_meets_its_limit(which: Rung, home: Path) -> None:
+async def test_a_fork_bomb_meets_its_limit(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     code = """
 count = 0
@@ -91,7 +91,9 @@ except OSError:
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_without_control_groups_the_shim_bounds_the_memory_of_an_apps_whole_tree(which: Rung, home: Path) -> None:
+async def test_without_control_groups_the_shim_bounds_the_memory_of_an_apps_whole_tree(
+    which: SandboxLevel, home: Path
+) -> None:
     """No process of it alone is over the limit; those that left the app's session count as well."""
     sandbox = await rung(which, home)
     code = """
@@ -134,7 +136,7 @@ async def test_what_a_killed_shim_leaves_is_swept_though_it_hides_whose_it_is(ho
     """On the rungs without a process namespace a child that left the session and its environment outlives the shim."""
     if not GROUPS.controls("pids"):
         pytest.skip("this user may make no control groups")
-    sandbox = await rung(Rung.UID, home)
+    sandbox = await rung(SandboxLevel.UID, home)
     code = """
 if os.fork() == 0:
     os.setsid()

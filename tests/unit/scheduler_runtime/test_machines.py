@@ -17,7 +17,7 @@ from gossip.record import ReplicaHealth
 from mesh.names import NodeId
 from scheduler.agent.backoff import JITTER, Backoff
 from scheduler.agent.health_gate import START_S_MAX, UNHEALTHY_FACTOR, HealthGate
-from scheduler.agent.lease import Entitlement
+from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, assigned_to, decide
 from scheduler.agent.replica_plan import plan_of
 from scheduler.manifest.manifest import Manifest, encode_manifest
@@ -143,7 +143,7 @@ def test_giving_up_counts_failures_in_a_row() -> None:
 
 
 def test_what_was_heard_since_the_last_tick_counts_from_that_tick() -> None:
-    entitlement = Entitlement()
+    entitlement = ExclusiveLease()
     entitlement.tick(monotonic=10.0, boottime=110.0, ledger_age_s=0.1)
     assert entitlement.since() == -inf
     entitlement.tick(monotonic=11.0, boottime=111.0, ledger_age_s=0.5)
@@ -154,14 +154,14 @@ def test_what_was_heard_since_the_last_tick_counts_from_that_tick() -> None:
 
 def test_a_suspended_machine_does_not_take_an_old_word_for_a_new_one() -> None:
     """The monotonic clock says that 1 s went by; an hour did."""
-    entitlement = Entitlement()
+    entitlement = ExclusiveLease()
     entitlement.tick(monotonic=10.0, boottime=110.0, ledger_age_s=0.0)
     entitlement.tick(monotonic=11.0, boottime=3711.0, ledger_age_s=0.9)
     assert entitlement.since() == 110.0
 
 
 def test_a_confirmed_read_counts_from_when_it_was_asked() -> None:
-    entitlement = Entitlement()
+    entitlement = ExclusiveLease()
     entitlement.confirm(50.0)
     entitlement.confirm(40.0)
     assert entitlement.since() == 50.0
@@ -171,7 +171,7 @@ def test_a_confirmed_read_counts_from_when_it_was_asked() -> None:
 def test_nobody_is_entitled_from_a_moment_after_the_leader_was_last_heard(
     steps: list[tuple[float, float, bool]],
 ) -> None:
-    entitlement = Entitlement()
+    entitlement = ExclusiveLease()
     monotonic = boottime = 0.0
     heard_monotonic, heard_boottime = -inf, -inf
     for awake_s, asleep_s, heard in steps:

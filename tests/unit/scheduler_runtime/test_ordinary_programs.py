@@ -20,7 +20,7 @@ from scheduler.runtimes.listening import listening_addresses
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.runtime import Launch
-from scheduler.runtimes.sandbox import PRIVATE_TMP_BYTES, Rung, Sandbox
+from scheduler.runtimes.sandbox import PRIVATE_TMP_BYTES, Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.runtimes.socket_rules import WRONG_PORT
 from tests.unit.scheduler_runtime.launching import hear, launch_python, soon
@@ -31,9 +31,9 @@ NO_PROCESS = (1 << 22) + 1
 every_level = pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 
 
-async def with_mounts(which: Rung, home: Path) -> Sandbox:
+async def with_mounts(which: SandboxLevel, home: Path) -> Sandbox:
     sandbox = await rung(which, home)
-    if which is not Rung.BUBBLEWRAP and not sandbox.own_mounts:
+    if which is not SandboxLevel.BUBBLEWRAP and not sandbox.own_mounts:
         can_mount = subprocess.run(["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/dev/shm"], capture_output=True)
         assert can_mount.returncode != 0, "the probe missed that this machine has mount namespaces"
         pytest.skip("no mount namespaces on this machine")
@@ -57,7 +57,7 @@ async def result_of(sandbox: Sandbox, launch: Launch) -> dict[str, Any]:
 
 @pytest.mark.soak_except("bubblewrap", "landlock")
 @every_level
-async def test_python_has_a_user_a_host_name_and_multiprocessing(which: Rung, home: Path) -> None:
+async def test_python_has_a_user_a_host_name_and_multiprocessing(which: SandboxLevel, home: Path) -> None:
     sandbox = await with_mounts(which, home)
     code = """
 import getpass, grp, multiprocessing, pwd, subprocess
@@ -76,7 +76,7 @@ os.unlink("/tmp/" + os.environ["FREECLOUD_RUN"])
 tell(squares=squares, names=names, home=me.pw_dir, hosts=list(hosts), shm=shm.f_blocks * shm.f_frsize,
      passwd_is_writable=os.access("/etc/passwd", os.W_OK))
 """
-    if which is not Rung.BUBBLEWRAP:
+    if which is not SandboxLevel.BUBBLEWRAP:
         code = code.replace(", socket.gethostname())", ",)")  # the host's own name
     launch = app(sandbox, home, code)
     result = await result_of(sandbox, launch)
@@ -93,15 +93,15 @@ tell(squares=squares, names=names, home=me.pw_dir, hosts=list(hosts), shm=shm.f_
 
 
 async def test_a_run_with_the_longest_name_has_a_host_name(home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     code = "tell(address=socket.gethostbyname(socket.gethostname()))"
     launch = app(sandbox, home, code, f"{'a' * 40}.{'j' * 30}.123456")
     assert await result_of(sandbox, launch) == {"address": "127.0.0.1"}
 
 
 @pytest.mark.skipif(not Path("/etc/ssl/private").is_dir(), reason="needs /etc/ssl/private")
-@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.LANDLOCK], ids=lambda which: which.value)
-async def test_an_app_reads_the_hosts_certificates_but_not_its_keys(which: Rung, home: Path) -> None:
+@pytest.mark.parametrize("which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.LANDLOCK], ids=lambda which: which.value)
+async def test_an_app_reads_the_hosts_certificates_but_not_its_keys(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     code = """
 import ssl
@@ -148,7 +148,7 @@ SOURCE_NAMES = {"java": "Random.java", "node": "main.js", "git": "file"}
 @pytest.mark.soak_except("bubblewrap-(java|node)", "landlock-git")
 @pytest.mark.parametrize("program", PROGRAMS)
 @every_level
-async def test_a_program_runs(which: Rung, program: str, home: Path) -> None:
+async def test_a_program_runs(which: SandboxLevel, program: str, home: Path) -> None:
     if shutil.which(program, path="/usr/bin:/bin") is None:
         pytest.skip(f"{program} is not installed")
     if program == "java" and b"jdk.compiler" not in subprocess.check_output(["java", "--list-modules"]):
@@ -179,11 +179,11 @@ def can(action):
 @pytest.mark.soak_except("bubblewrap", "landlock$")
 @pytest.mark.parametrize(
     ("which", "own_mounts"),
-    [*((which, True) for which in LADDER), (Rung.LANDLOCK, False)],
+    [*((which, True) for which in LADDER), (SandboxLevel.LANDLOCK, False)],
     ids=[*(which.value for which in LADDER), "landlock without mounts"],
 )
 async def test_an_app_has_its_own_secrets_but_no_neighbours_shared_memory(
-    which: Rung, own_mounts: bool, home: Path
+    which: SandboxLevel, own_mounts: bool, home: Path
 ) -> None:
     sandbox = await with_mounts(which, home) if own_mounts else replace(await rung(which, home), own_mounts=False)
     environment = {"NAME": f"/dev/shm/test-{secrets.token_hex(8)}", "KEY": str(1 + secrets.randbelow(1 << 30))}
@@ -215,7 +215,7 @@ tell(posix=os.path.exists(name), sysv=ctypes.CDLL(None).shmget(key, 0, 0) >= 0, 
 @pytest.mark.soak_except("direct")
 @pytest.mark.parametrize("linked", [False, True], ids=["direct", "through a link"])
 async def test_the_uid_level_works_below_a_private_directory_and_keeps_it_private(linked: bool, home: Path) -> None:
-    await with_mounts(Rung.UID, home)
+    await with_mounts(SandboxLevel.UID, home)
     private = home.parent / "root"
     (private / "state").mkdir(parents=True)
     (private / "notes.txt").write_text("readable by its mode")
@@ -225,7 +225,7 @@ async def test_the_uid_level_works_below_a_private_directory_and_keeps_it_privat
         state = home.parent / "link"
         state.symlink_to(private / "state")
     (state / "apps").mkdir()
-    sandbox = await with_mounts(Rung.UID, state)
+    sandbox = await with_mounts(SandboxLevel.UID, state)
     code = f"open('file', 'w').close(); tell(found=os.listdir({str(private)!r}))"
     launch = app(sandbox, state, code)
     assert await result_of(sandbox, launch) == {"found": ["state"]}
@@ -240,7 +240,7 @@ def test_localhost_is_only_ipv4_and_other_names_stay() -> None:
 
 @pytest.mark.parametrize("supervised", [False, True], ids=["filtered", "supervised"])
 async def test_a_run_reaches_its_local_ports_and_no_others(supervised: bool, home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if supervised:
         sandbox = replace(sandbox, supervised=True, own_network=False)
     with socket.create_server(("127.0.0.1", 0)) as proxy, socket.create_server(("127.0.0.1", 0)) as other:
@@ -252,7 +252,7 @@ async def test_a_run_reaches_its_local_ports_and_no_others(supervised: bool, hom
 
 @pytest.mark.soak_except("bubblewrap")
 @every_level
-async def test_the_ports_that_an_app_listens_on_are_found(which: Rung, home: Path) -> None:
+async def test_the_ports_that_an_app_listens_on_are_found(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     code = """
 if os.fork():
@@ -277,7 +277,7 @@ time.sleep(600)
 
 
 async def test_a_refused_port_is_named_in_the_log(home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if not sandbox.scoped:
         pytest.skip("this kernel's Landlock cannot limit ports")
     sandbox = replace(sandbox, supervised=True, own_network=False)
@@ -296,7 +296,7 @@ for _ in range(2):
 
 
 async def test_a_supervised_app_connects_to_its_own_unix_sockets_and_no_others(home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if not sandbox.scoped:
         pytest.skip("this kernel's Landlock has no scopes")
     sandbox = replace(sandbox, supervised=True, own_network=False)

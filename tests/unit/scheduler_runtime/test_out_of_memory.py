@@ -15,7 +15,7 @@ from scheduler.runtimes import shim_memory
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS
 from scheduler.runtimes.process import ProcessRuntime, read_record
 from scheduler.runtimes.runtime import Launch, format_memory
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.shim_memory import OomKills
 from tests.unit.scheduler_runtime.launching import bare_sandbox, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
@@ -36,7 +36,7 @@ def launch_shell(folder: Path, python: object, script: str, **changes: Any) -> L
 @pytest.mark.parametrize("enforcer", [pytest.param("cgroups", marks=needs_cgroups), "shim"])
 @pytest.mark.parametrize("script", ["hungry; exit $?", pytest.param("hungry || exit 1", marks=pytest.mark.soak)])
 async def test_the_exit_and_the_log_name_the_limit(enforcer: str, script: str, home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     launch = launch_shell(home / "apps" / "web-1", sandbox.interpreter.path, script)
     launch = replace(give(sandbox, launch, "web-1"), command=launch.command)
     runtime = ProcessRuntime(sandbox, groups=GROUPS if enforcer == "cgroups" else NO_CONTROL_GROUPS)

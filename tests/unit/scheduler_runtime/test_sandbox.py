@@ -21,7 +21,7 @@ import pytest
 from scheduler.ports import free_port
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
-from scheduler.runtimes.sandbox import Rung, Sandbox
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER, probe_ladder
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
@@ -69,7 +69,7 @@ async def run_tries(sandbox: Sandbox, home: Path) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_an_app_gets_nowhere_on_this_rung(which: Rung, home: Path) -> None:
+async def test_an_app_gets_nowhere_on_this_rung(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     told = await run_tries(sandbox, home)
     assert {name: got for name, got in told.items() if got == "got it"} == {}
@@ -80,7 +80,7 @@ async def test_an_app_gets_nowhere_on_this_rung(which: Rung, home: Path) -> None
 @pytest.mark.parametrize("scoped", [True, False], ids=["landlock scope", "no unix sockets"])
 async def test_bubblewrap_without_a_network_namespace_holds_as_well(scoped: bool, home: Path) -> None:
     """Many containers give none; older kernels' Landlock knows no scopes."""
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     if scoped and not sandbox.scoped:
         pytest.skip("no Landlock scopes in this kernel")
     told = await run_tries(replace(sandbox, own_network=False, scoped=scoped), home)
@@ -89,7 +89,7 @@ async def test_bubblewrap_without_a_network_namespace_holds_as_well(scoped: bool
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_where_tcp_sockets_can_have_no_filter_the_shim_connects_and_the_rung_holds(
-    which: Rung, home: Path
+    which: SandboxLevel, home: Path
 ) -> None:
     """So it is for ordinary users from Linux 6.18 on; under root, the shim is told to leave the filter off."""
     sandbox = await rung(which, home)
@@ -99,11 +99,11 @@ async def test_where_tcp_sockets_can_have_no_filter_the_shim_connects_and_the_ru
     assert {name: got for name, got in told.items() if got == "got it"} == {}
 
 
-@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.LANDLOCK], ids=lambda which: which.value)
-def test_a_sandbox_exposes_no_secret_system_path_and_no_writable_one(which: Rung, tmp_path: Path) -> None:
+@pytest.mark.parametrize("which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.LANDLOCK], ids=lambda which: which.value)
+def test_a_sandbox_exposes_no_secret_system_path_and_no_writable_one(which: SandboxLevel, tmp_path: Path) -> None:
     """The hostile app aims at stand-ins, so the real paths are checked against the sandbox's command line."""
     argv = replace(bare_sandbox(), rung=which).wrap(launch_python(tmp_path, ""))
-    if which is Rung.LANDLOCK:
+    if which is SandboxLevel.LANDLOCK:
         [rules] = [json.loads(word)["landlock"] for word in argv if '"landlock":' in word]
         readable, writable = rules["read"], rules["write"]
     else:
@@ -119,7 +119,7 @@ def test_a_sandbox_exposes_no_secret_system_path_and_no_writable_one(which: Rung
 
 
 async def test_an_own_user_without_landlock_has_no_unix_sockets(home: Path) -> None:
-    told = await run_tries(replace(await rung(Rung.UID, home), scoped=False), home)
+    told = await run_tries(replace(await rung(SandboxLevel.UID, home), scoped=False), home)
     assert {name: got for name, got in told.items() if got == "got it"} == {}
 
 
@@ -136,7 +136,7 @@ async def test_without_a_sandbox_the_same_program_gets_what_it_wants(home: Path)
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_where_the_kernel_cannot_close_the_network_the_rung_says_so_and_the_tries_show_it(
-    which: Rung, home: Path
+    which: SandboxLevel, home: Path
 ) -> None:
     """What closes it is the shim's sockets alone; the rest of the rung holds without them."""
     sandbox = replace(await rung(which, home), brokered=False, own_network=False, supervised=False, scoped=False)
@@ -144,7 +144,7 @@ async def test_where_the_kernel_cannot_close_the_network_the_rung_says_so_and_th
     told = await run_tries(sandbox, home)
     got = {name for name, got in told.items() if got == "got it"}
     closed = {"connect_to_an_abstract_socket", "listen_to_all_packets"}
-    if which is Rung.BUBBLEWRAP:
+    if which is SandboxLevel.BUBBLEWRAP:
         closed.remove("connect_to_an_abstract_socket")
     assert got == {name for name in told if name in NETWORK} - closed
 
@@ -153,7 +153,7 @@ async def test_where_the_kernel_cannot_close_the_network_the_rung_says_so_and_th
 @pytest.mark.parametrize("supervised", [False, True], ids=["filtered", "supervised"])
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_an_app_with_a_database_reaches_it_and_nothing_beside_it(
-    which: Rung, supervised: bool, has_one: bool, home: Path
+    which: SandboxLevel, supervised: bool, has_one: bool, home: Path
 ) -> None:
     sandbox = await rung(which, home)
     if supervised:
@@ -181,7 +181,7 @@ tell(database=reaches(int(os.environ["SQL"])), other=reaches(int(os.environ["OTH
 @pytest.mark.parametrize("supervised", [False, True], ids=["filtered", "supervised"])
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
 async def test_an_app_reaches_what_is_far_and_is_reached_at_its_own_port_alone(
-    which: Rung, supervised: bool, home: Path
+    which: SandboxLevel, supervised: bool, home: Path
 ) -> None:
     """From a machine on the other end of a cable and from this one; also after an accept, by IPv6, and by name."""
     require_own_network()
@@ -249,7 +249,7 @@ tell(beside=bool(select.select([beside], [], [], 0)[0]))
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_an_app_finds_what_programs_need(which: Rung, home: Path) -> None:
+async def test_an_app_finds_what_programs_need(which: SandboxLevel, home: Path) -> None:
     """Names, certificates, devices, temporary files, its own processes: else sandboxes get switched off."""
     sandbox = await rung(which, home)
     code = """
@@ -303,7 +303,7 @@ print(trio.run(lambda: probe_ladder(place, seed="test", groups=groups)).rung)
 
 
 async def test_signals_reach_the_app_through_bubblewrap(home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     code = """
 def finish(number, frame):
     tell(got=number)
@@ -327,7 +327,7 @@ while True:  # a signal that arrives just before a sleep is handled only after i
 
 async def test_the_manifest_cannot_reach_the_stages_before_the_sandbox_by_its_environment(home: Path) -> None:
     """LD_PRELOAD and friends are obeyed by the app alone, not by bubblewrap nor by what runs as the daemon's user."""
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     environment = {"LD_PRELOAD": "/nowhere/evil.so", "PYTHONSTARTUP": "/nowhere/evil.py", "PYTHONHOME": "/nowhere"}
     launch = launch_python(home / "apps" / "web-1", "", environment=environment)
     launch = replace(give(sandbox, launch, "web-1"), command=("/bin/sh", "-c", "echo it runs"))
@@ -344,16 +344,16 @@ async def test_the_best_rung_is_taken_and_the_reasons_for_the_others_are_told(
 ) -> None:
     monkeypatch.setenv("PATH", "/nowhere")  # no bubblewrap to be found
     probed = await probe_ladder(home / "apps", seed="test", groups=GROUPS)
-    assert probed.reasons[0] == (Rung.BUBBLEWRAP, "bubblewrap is not installed")
-    assert probed.sandbox is None or probed.sandbox.rung in (Rung.UID, Rung.LANDLOCK)
+    assert probed.reasons[0] == (SandboxLevel.BUBBLEWRAP, "bubblewrap is not installed")
+    assert probed.sandbox is None or probed.sandbox.rung in (SandboxLevel.UID, SandboxLevel.LANDLOCK)
 
 
 async def test_two_replicas_never_share_a_uid_and_one_keeps_its_own() -> None:
     if os.getuid() != 0:
         pytest.skip("only root gives uids")
     bare = bare_sandbox()
-    sandbox = Sandbox(Rung.UID, "node-a", bare.interpreter, bare.shim_python)
-    other_node = Sandbox(Rung.UID, "node-b", bare.interpreter, bare.shim_python)
+    sandbox = Sandbox(SandboxLevel.UID, "node-a", bare.interpreter, bare.shim_python)
+    other_node = Sandbox(SandboxLevel.UID, "node-b", bare.interpreter, bare.shim_python)
     uids = [sandbox.owner_of(f"web-{number}") for number in range(2000)]
     assert len(set(uids)) == 2000
     assert uids[1] == sandbox.owner_of("web-1")

@@ -16,7 +16,7 @@ from cli.commands.doctor import _daemon, _sandbox
 from daemon.client import Client
 from daemon.version import VERSION
 from scheduler.runtimes.cgroups import ControlGroups
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
     NEEDS_CGROUPS,
@@ -25,7 +25,7 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_LANDLOCK,
     NEEDS_ROOT,
     NO_BUBBLEWRAP,
-    Probed,
+    SandboxProbeResult,
     probe_ladder,
 )
 from scheduler.runtimes.sandbox_report import Machine, SandboxReport, explain, inspect_machine
@@ -44,50 +44,60 @@ LAPTOP = Machine(
 )
 NO_NAMESPACE = "bwrap: Creating new namespace failed: Operation not permitted"
 NO_UID_MAP = "bwrap: setting up uid map: Permission denied"
-UBUNTU_24_04 = ((Rung.BUBBLEWRAP, NO_UID_MAP), (Rung.UID, NEEDS_ROOT), (Rung.LANDLOCK, NEEDS_LANDLOCK))
+UBUNTU_24_04 = (
+    (SandboxLevel.BUBBLEWRAP, NO_UID_MAP),
+    (SandboxLevel.UID, NEEDS_ROOT),
+    (SandboxLevel.LANDLOCK, NEEDS_LANDLOCK),
+)
 
 
 @pytest.mark.parametrize(
     ("level", "error", "facts", "reason", "cure"),
     [
-        (Rung.BUBBLEWRAP, NO_BUBBLEWRAP, {}, "not installed", "install bubblewrap"),
-        (Rung.BUBBLEWRAP, "bwrap: Unknown option --cap-add", {}, "too old", "upgrade bubblewrap"),
-        (Rung.BUBBLEWRAP, NO_UID_MAP, {"apparmor_restricts": True}, "AppArmor", "apparmor_parser"),
-        (Rung.BUBBLEWRAP, NO_NAMESPACE, {"in_container": True, "apparmor_restricts": True}, "container", "outside"),
+        (SandboxLevel.BUBBLEWRAP, NO_BUBBLEWRAP, {}, "not installed", "install bubblewrap"),
+        (SandboxLevel.BUBBLEWRAP, "bwrap: Unknown option --cap-add", {}, "too old", "upgrade bubblewrap"),
+        (SandboxLevel.BUBBLEWRAP, NO_UID_MAP, {"apparmor_restricts": True}, "AppArmor", "apparmor_parser"),
         (
-            Rung.BUBBLEWRAP,
+            SandboxLevel.BUBBLEWRAP,
+            NO_NAMESPACE,
+            {"in_container": True, "apparmor_restricts": True},
+            "container",
+            "outside",
+        ),
+        (
+            SandboxLevel.BUBBLEWRAP,
             NO_NAMESPACE,
             {"switches_off": ("user.max_user_namespaces",)},
             "turned off",
             "sysctl -w user.",
         ),
         (
-            Rung.UID,
+            SandboxLevel.UID,
             "the app's user cannot access /root/x: Permission denied",
             {"closed_folder": "/root"},
             "/root",
             "--home",
         ),
         (
-            Rung.LANDLOCK,
+            SandboxLevel.LANDLOCK,
             NEEDS_LANDLOCK,
             {"kernel": "6.8.0-45-generic", "landlock_abi": 4},
             "6.8.0",
             "upgrade the kernel",
         ),
-        (Rung.LANDLOCK, NEEDS_LANDLOCK, {"landlock_abi": 0}, "disabled", "lsm="),
-        (Rung.LANDLOCK, NEEDS_CGROUPS, {"is_root": True}, "cgroups", "other than root"),
-        (Rung.BUBBLEWRAP, NEEDS_CGROUPS, {"is_root": True, "in_container": True}, "cgroups", "--user 1000"),
-        (Rung.UID, NEEDS_ROOT, {"in_container": True}, "requires root", "leave out --user"),
-        (Rung.UID, NEEDS_IDS, {}, "maps none", "/etc/subuid"),
-        (Rung.UID, NEEDS_CAPABILITIES + "CHOWN, KILL", {}, "CHOWN, KILL", "--cap-add CHOWN --cap-add KILL"),
-        (Rung.UID, NEEDS_CHOWN + "Operation not permitted", {}, "not permitted", "named volume"),
+        (SandboxLevel.LANDLOCK, NEEDS_LANDLOCK, {"landlock_abi": 0}, "disabled", "lsm="),
+        (SandboxLevel.LANDLOCK, NEEDS_CGROUPS, {"is_root": True}, "cgroups", "other than root"),
+        (SandboxLevel.BUBBLEWRAP, NEEDS_CGROUPS, {"is_root": True, "in_container": True}, "cgroups", "--user 1000"),
+        (SandboxLevel.UID, NEEDS_ROOT, {"in_container": True}, "requires root", "leave out --user"),
+        (SandboxLevel.UID, NEEDS_IDS, {}, "maps none", "/etc/subuid"),
+        (SandboxLevel.UID, NEEDS_CAPABILITIES + "CHOWN, KILL", {}, "CHOWN, KILL", "--cap-add CHOWN --cap-add KILL"),
+        (SandboxLevel.UID, NEEDS_CHOWN + "Operation not permitted", {}, "not permitted", "named volume"),
     ],
 )
 def test_a_level_that_fails_gets_its_cause_and_cure(
-    level: Rung, error: str, facts: dict[str, Any], reason: str, cure: str
+    level: SandboxLevel, error: str, facts: dict[str, Any], reason: str, cure: str
 ) -> None:
-    report = explain(Probed(None, ((level, error),)), replace(LAPTOP, **facts))
+    report = explain(SandboxProbeResult(None, ((level, error),)), replace(LAPTOP, **facts))
     [problem] = report.problems
     assert (problem.part, reason in problem.reason, cure in problem.cure) == (level.value, True, True)
     summary, line = report.warnings()
@@ -106,22 +116,24 @@ def test_a_level_that_fails_gets_its_cause_and_cure(
     ],
 )
 def test_an_open_network_gets_its_cause_and_cure(error: str, facts: dict[str, Any], reason: str, cure: str) -> None:
-    probed = Probed(replace(bare_sandbox(), rung=Rung.LANDLOCK), ((Rung.BUBBLEWRAP, NO_BUBBLEWRAP),), error)
+    probed = SandboxProbeResult(
+        replace(bare_sandbox(), rung=SandboxLevel.LANDLOCK), ((SandboxLevel.BUBBLEWRAP, NO_BUBBLEWRAP),), error
+    )
     [warning] = explain(probed, replace(LAPTOP, **facts)).warnings()
     assert warning.startswith("apps on this node can connect to services on this machine: ")
     assert reason in warning and cure in warning
 
 
 def test_a_weaker_level_that_works_is_logged_but_is_no_warning() -> None:
-    sandbox = replace(bare_sandbox(), rung=Rung.LANDLOCK, brokered=True)
-    report = explain(Probed(sandbox, UBUNTU_24_04[:2]), replace(LAPTOP, apparmor_restricts=True))
+    sandbox = replace(bare_sandbox(), rung=SandboxLevel.LANDLOCK, brokered=True)
+    report = explain(SandboxProbeResult(sandbox, UBUNTU_24_04[:2]), replace(LAPTOP, apparmor_restricts=True))
     [line] = report.log_lines()
     assert (report.warnings(), "AppArmor" in line) == ([], True)
     assert doctor("landlock", report)[1] == (True, f"note: {line}")
 
 
 def test_an_unsandboxed_node_is_not_said_to_run_no_apps() -> None:
-    summary, setting = explain(Probed(bare_sandbox(), ()), LAPTOP, only=Rung.NONE).warnings()
+    summary, setting = explain(SandboxProbeResult(bare_sandbox(), ()), LAPTOP, only=SandboxLevel.NONE).warnings()
     assert "apps have full access" in summary
     assert "`sandbox` setting is none" in setting
 
@@ -142,7 +154,7 @@ def doctor(sandbox: str, report: SandboxReport) -> list[tuple[bool, str]]:
 
 def test_doctor_lists_each_level_once_when_no_sandbox_works() -> None:
     machine = replace(LAPTOP, kernel="6.8.0", landlock_abi=4, apparmor_restricts=True)
-    findings = doctor("none", explain(Probed(None, UBUNTU_24_04), machine))
+    findings = doctor("none", explain(SandboxProbeResult(None, UBUNTU_24_04), machine))
     expected = ("causes below", "apparmor_parser", "as root", "upgrade the kernel")
     assert [(ok, word in line) for (ok, line), word in zip(findings, expected, strict=True)] == [(False, True)] * 4
 
@@ -152,16 +164,16 @@ async def test_the_error_of_an_installed_bubblewrap_is_reported(home: Path, monk
     double.write_text("#!/bin/sh\necho 'bwrap: Unknown option --unshare-cgroup-try' >&2; exit 1\n")
     double.chmod(0o755)
     monkeypatch.setenv("PATH", str(home))
-    probed = await probe_ladder(home / "apps", seed="test", only=Rung.BUBBLEWRAP)
-    problem, setting = explain(probed, inspect_machine(home), only=Rung.BUBBLEWRAP).problems
+    probed = await probe_ladder(home / "apps", seed="test", only=SandboxLevel.BUBBLEWRAP)
+    problem, setting = explain(probed, inspect_machine(home), only=SandboxLevel.BUBBLEWRAP).problems
     assert problem.reason == "the installed bubblewrap is too old (bwrap: Unknown option --unshare-cgroup-try)"
     assert "setting is bubblewrap" in setting.reason
 
 
 def test_doctor_notes_missing_cgroups_without_a_warning() -> None:
     groups = ControlGroups((), reason="it was started from a shell", cure="install the service")
-    sandbox = replace(bare_sandbox(), rung=Rung.BUBBLEWRAP, brokered=True)
-    report = explain(Probed(sandbox, ()), LAPTOP, groups=groups)
+    sandbox = replace(bare_sandbox(), rung=SandboxLevel.BUBBLEWRAP, brokered=True)
+    report = explain(SandboxProbeResult(sandbox, ()), LAPTOP, groups=groups)
     assert (report.warnings(), report.log_lines()) == ([], [])
     node = {"sandbox": "bubblewrap", "sandbox_problems": [asdict(problem) for problem in report.problems]}
     text = "note: apps have no cgroup limits on memory, pids, cpu: it was started from a shell; install the service"

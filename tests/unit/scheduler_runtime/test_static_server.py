@@ -23,7 +23,7 @@ from mesh.errors import FailedError
 from scheduler.ports import free_port
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.static.file_cache import FileCache
 from scheduler.static.launch import prepare_static_server
@@ -394,7 +394,7 @@ def test_a_wrong_root_is_named(tmp_path: Path, root: str, message: str) -> None:
 
 @pytest.mark.soak_except("bubblewrap")
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_the_server_runs_in_the_sandbox_with_the_default_memory(which: Rung, home: Path) -> None:
+async def test_the_server_runs_in_the_sandbox_with_the_default_memory(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     folder, port = home / "apps" / "site-1", free_port(random.Random())
     launch = give(sandbox, launch_python(folder, "", environment={"PORT": str(port)}), "site-1")

@@ -17,7 +17,7 @@ from scheduler.runtimes.messages import ReplicaRecord
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import RENEW_EVERY_S, RunFacts
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.node import MANIFEST, SERVER, LocalLedger, Node, Sources, get
 from tests.unit.scheduler_runtime.rungs import GROUPS, rung
@@ -46,12 +46,12 @@ STUBBORN = "signal.signal(signal.SIGTERM, signal.SIG_IGN)\ntell(ready=True)\ntim
 SHELL = ("/bin/sh", "-c", 'true && "$@" && echo next', "sh")
 SLOW_TO_STOP = "import signal\nsignal.signal(signal.SIGINT, lambda *_: open('signalled', 'w').close())\n" + SERVER
 
-every_level = pytest.mark.parametrize("which", Rung, ids=lambda which: which.value)
+every_level = pytest.mark.parametrize("which", SandboxLevel, ids=lambda which: which.value)
 
 
 @every_level
-async def test_every_process_finishes_after_the_shell_has_died(which: Rung, home: Path) -> None:
-    sandbox = bare_sandbox() if which is Rung.NONE else await rung(which, home)
+async def test_every_process_finishes_after_the_shell_has_died(which: SandboxLevel, home: Path) -> None:
+    sandbox = bare_sandbox() if which is SandboxLevel.NONE else await rung(which, home)
     launch = app(sandbox, home, TWO_JOBS, stop=Stop("SIGUSR1"))
     launch = replace(launch, command=(*SHELL, *launch.command))
     async with hear(launch) as caller:
@@ -62,9 +62,9 @@ async def test_every_process_finishes_after_the_shell_has_died(which: Rung, home
     assert (ended.reason, ended.status) == ("stopped", 128 + signal.SIGUSR1)
 
 
-@pytest.mark.parametrize("which", [Rung.BUBBLEWRAP, Rung.NONE], ids=lambda which: which.value)
-async def test_a_process_that_outlasts_the_grace_period_is_killed(which: Rung, home: Path) -> None:
-    sandbox = bare_sandbox() if which is Rung.NONE else await rung(which, home)
+@pytest.mark.parametrize("which", [SandboxLevel.BUBBLEWRAP, SandboxLevel.NONE], ids=lambda which: which.value)
+async def test_a_process_that_outlasts_the_grace_period_is_killed(which: SandboxLevel, home: Path) -> None:
+    sandbox = bare_sandbox() if which is SandboxLevel.NONE else await rung(which, home)
     launch = app(sandbox, home, STUBBORN)
     launch = replace(launch, command=(*SHELL, *launch.command))
     async with hear(launch) as caller:
@@ -77,7 +77,7 @@ async def test_a_process_that_outlasts_the_grace_period_is_killed(which: Rung, h
 
 @pytest.mark.soak
 async def test_a_stop_while_the_sandbox_is_being_built_is_not_lost(home: Path) -> None:
-    sandbox = await rung(Rung.BUBBLEWRAP, home)
+    sandbox = await rung(SandboxLevel.BUBBLEWRAP, home)
     for delay_ms in range(0, 150, 3):
         launch = app(sandbox, home, "time.sleep(600)")
         run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.runtimes.process import ProcessRuntime
-from scheduler.runtimes.sandbox import Rung
+from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.sandbox_probe import LADDER
 from scheduler.runtimes.streams import CommandStreams
 from tests.unit.scheduler_runtime.launching import launch_python, soon
@@ -27,7 +27,7 @@ with open("/dev/tty", "w") as tty:
 
 
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_a_command_controls_its_terminal_and_gets_ctrl_c(which: Rung, home: Path) -> None:
+async def test_a_command_controls_its_terminal_and_gets_ctrl_c(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     launch = give(sandbox, launch_python(home / "apps" / "web-1", ON_TERMINAL), "web-1")
     with closing(CommandStreams("vt220")) as streams:
@@ -44,7 +44,7 @@ async def test_a_command_controls_its_terminal_and_gets_ctrl_c(which: Rung, home
 
 @pytest.mark.soak_except("bubblewrap")
 @pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
-async def test_a_replica_can_log_to_dev_stdout(which: Rung, home: Path) -> None:
+async def test_a_replica_can_log_to_dev_stdout(which: SandboxLevel, home: Path) -> None:
     sandbox = await rung(which, home)
     launch = give(sandbox, launch_python(home / "apps" / "web-1", "open('/dev/stdout', 'w').write('hello')"), "web-1")
     run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())

@@ -7,8 +7,8 @@ from math import inf
 
 import pytest
 
+from gossip.encryption import DatagramCipher, GossipKey, KeyRing
 from gossip.messages import CLAIM_DOMAIN, Claim, ClaimBody, Standing, signed_bytes
-from gossip.seal import GossipKey, KeyRing, Seal
 from mesh.errors import ProtocolError
 from tests.sim.checkers.gossip_order import ALIVE, DEAD, SUSPECT, GossipOrder
 from tests.sim.checkers.gossip_said import Said
@@ -22,8 +22,8 @@ from tests.sim.world import World
 RING = KeyRing((GossipKey(1, bytes(32)),))
 
 
-def a_seal(name: str) -> Seal:
-    return Seal(RING, me=node_id(name), boot_counter=1, boot_nonce=name.encode(), is_member=lambda node: True)
+def a_seal(name: str) -> DatagramCipher:
+    return DatagramCipher(RING, me=node_id(name), boot_counter=1, boot_nonce=name.encode(), is_member=lambda node: True)
 
 
 def test_going_back_on_a_member_is_a_violation() -> None:

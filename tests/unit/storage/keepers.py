@@ -20,13 +20,13 @@ from consensus.ledger.ledger_facts import Context
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
-from storage.chunks.lazy_store import Shelf
-from storage.maintenance.rebalance import Moves
-from storage.maintenance.repair import Upkeep
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.rebalance import PartitionMover
+from storage.maintenance.repair import RepairWorker
 from storage.objects.objects import Objects
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
-from storage.replication.replicator import Copies
+from storage.replication.replicator import ChunkReplicator
 from storage.replication.throttle import Throttle
 from tests.unit.mesh.nodes import Node, make_nodes, running
 from tests.unit.storage.fake_files import lone_uploads
@@ -48,8 +48,8 @@ class Mesh:
         assert self.layout.table is not None
         return self.layout.table
 
-    def places(self, node_id: NodeId) -> Places:
-        return Places(self.behind.get(node_id, self.layout.table), self.others)
+    def places(self, node_id: NodeId) -> ChunkPlacement:
+        return ChunkPlacement(self.behind.get(node_id, self.layout.table), self.others)
 
     async def refresh(self, node_id: NodeId) -> None:
         await trio.lowlevel.checkpoint()
@@ -70,10 +70,10 @@ class Keeper:
     """One node with its chunks."""
 
     node: Node
-    shelf: Shelf
-    copies: Copies
-    upkeep: Upkeep
-    moves: Moves
+    shelf: LazyChunkStore
+    copies: ChunkReplicator
+    upkeep: RepairWorker
+    moves: PartitionMover
 
     @property
     def id(self) -> NodeId:
@@ -103,7 +103,7 @@ async def keepers(folder: Path, count: int, *, holding: int | None = None) -> As
 
 def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     chunks.mkdir()
-    shelf = Shelf(chunks)
+    shelf = LazyChunkStore(chunks)
 
     async def never(until: float) -> None:
         await trio.sleep_forever()
@@ -121,7 +121,7 @@ def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     def is_here(node_id: NodeId) -> bool:
         return node_id not in mesh.away
 
-    copies = Copies(
+    copies = ChunkReplicator(
         node.id,
         shelf,
         node.peers,
@@ -135,6 +135,6 @@ def _keeper(node: Node, chunks: Path, mesh: Mesh) -> Keeper:
     nothing: Any = None  # what refers to chunks is not asked here
     told = {"wait": never, "throttle": mesh.throttle, "jobs": Jobs(), "note": lambda kind, text: None}
     uploads = lone_uploads()
-    upkeep = Upkeep(node.id, shelf, copies, nothing, uploads, ledger, places=lambda: mesh.places(node.id), **told)
-    moves = Moves(node.id, shelf, copies, ledger, is_here=is_here, **told)
+    upkeep = RepairWorker(node.id, shelf, copies, nothing, uploads, ledger, places=lambda: mesh.places(node.id), **told)
+    moves = PartitionMover(node.id, shelf, copies, ledger, is_here=is_here, **told)
     return Keeper(node, shelf, copies, upkeep, moves)

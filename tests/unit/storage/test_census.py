@@ -20,7 +20,7 @@ from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.chunks import CHUNK_BYTES, ChunkCipher, name_of
 from storage.index.indexes import Indexes
-from storage.maintenance.audit import Census
+from storage.maintenance.audit import ReplicaAudit
 from storage.objects.incoming import Upload, streamed
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.keepers import Keeper, Mesh, keepers
@@ -32,7 +32,7 @@ class Kept:
 
     nodes: list[Keeper]
     mesh: Mesh
-    census: Census
+    census: ReplicaAudit
     names: list[bytes]
     notes: list[str]
     members: dict[NodeId, int]
@@ -56,7 +56,7 @@ async def kept_by(folder: Path, count: int) -> AsyncIterator[Kept]:
             while me.copies.late_bytes or not all(node.holds(name) for node in nodes[:3] for name in names):
                 await trio.testing.wait_all_tasks_blocked(0.01)
         members = {node.id: 1 for node in nodes}
-        census = Census(
+        census = ReplicaAudit(
             files,
             me.copies,
             me.node.peers,

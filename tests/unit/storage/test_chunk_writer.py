@@ -11,12 +11,12 @@ import trio
 from mesh.errors import DamagedError, DiskError, FreecloudError, UnavailableError
 from storage.chunks.chunk_writer import TOGETHER, ChunkWriter
 from storage.chunks.chunks import name_of
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 
 CHUNKS = {name_of(content): content for content in (b"chunk %d" % number for number in range(TOGETHER + 20))}
 
 
-class CountingShelf(Shelf):
+class CountingShelf(LazyChunkStore):
     """`batches` are the sizes of what was put together."""
 
     def __init__(self, folder: Path) -> None:

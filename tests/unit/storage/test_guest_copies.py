@@ -18,13 +18,13 @@ from mesh.errors import RefusedError, UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.chunks import ChunkCipher, name_of
-from storage.chunks.lazy_store import Shelf
-from storage.maintenance.guest_copies import LIES_MAX, GuestCopies
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.maintenance.untrusted_copies import LIES_MAX, UntrustedCopies
 from storage.replication.chunk_calls import FETCH, ChunkContent, FetchChunk
-from storage.replication.guest_calls import GUEST_FETCH, ProveChunk, proof_of
-from storage.replication.guest_store import GuestStore
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
+from storage.replication.untrusted_calls import GUEST_FETCH, ProveChunk, proof_of
+from storage.replication.untrusted_store import UntrustedStore
 from tests.unit.mesh.nodes import Node, make_nodes, running, soon
 from tests.unit.storage.keepers import Keeper, keepers
 
@@ -37,10 +37,10 @@ class Scene:
     """A trusted node that holds everything, and guests; the tests say what is needed."""
 
     keeper: Keeper
-    copies: GuestCopies
+    copies: UntrustedCopies
     guests: list[Node]
-    shelves: list[Shelf]
-    places: Places
+    shelves: list[LazyChunkStore]
+    places: ChunkPlacement
     needed: set[bytes] = field(default_factory=lambda: set(NAMES))
     notes: list[str] = field(default_factory=list)
     distrusted: list[NodeId] = field(default_factory=list)
@@ -56,14 +56,14 @@ async def scene(folder: Path, count: int = 1, *, is_full: bool = False) -> Async
         shelves = []
         for number, guest in enumerate(guests):
             (folder / f"{number}").mkdir()
-            shelves.append(Shelf(folder / f"{number}"))
-            GuestStore(shelves[-1], guest.server, refuse if is_full else lambda: None)
+            shelves.append(LazyChunkStore(folder / f"{number}"))
+            UntrustedStore(shelves[-1], guest.server, refuse if is_full else lambda: None)
         async with running(guests):
             for guest in guests:
                 guest.knows(keeper.node.member())
                 keeper.node.peers.set_addresses(guest.id, (guest.address,))
             keeper.node.knows(keeper.node.member(), *(guest.member(trusted=False) for guest in guests))
-            places = Places(mesh.table, mesh.others, tuple(Holder(guest.id, "") for guest in guests))
+            places = ChunkPlacement(mesh.table, mesh.others, tuple(Holder(guest.id, "") for guest in guests))
             made: Scene
 
             async def needed() -> set[bytes]:
@@ -75,7 +75,7 @@ async def scene(folder: Path, count: int = 1, *, is_full: bool = False) -> Async
                 made.distrusted.append(guest)
 
             upkeep: Any = SimpleNamespace(needed=needed, was_needless=lambda name: name not in made.needed)
-            copies = GuestCopies(
+            copies = UntrustedCopies(
                 keeper.id,
                 keeper.shelf,
                 keeper.node.peers,
@@ -174,7 +174,7 @@ async def test_one_loss_counts_once_however_often_the_guest_then_refuses(tmp_pat
 
 
 @contextmanager
-def room_for(count: int, shelf: Shelf) -> Iterator[None]:
+def room_for(count: int, shelf: LazyChunkStore) -> Iterator[None]:
     """It takes so many more, and refuses the next."""
     put, left = shelf.put, iter(range(count))
     with patch.object(shelf, "put", lambda *told: refuse() if next(left, None) is None else put(*told)):
@@ -245,7 +245,7 @@ async def test_a_guest_that_claims_what_it_has_not_is_found_in_one_round(
             asked.append(question.nonce)
             return answer(sealed, question)
 
-        monkeypatch.setattr("storage.replication.guest_store.proof_of", lie)
+        monkeypatch.setattr("storage.replication.untrusted_store.proof_of", lie)
         await made.copies.round()
         assert made.distrusted == [made.guests[0].id]
         assert (made.notes, made.copies.held) == (["guest.lied"], 0)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.consistency_checks import ConsistencyChecker
 from consensus.fsm.parts import StoredPart
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ForPart
@@ -154,7 +154,7 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
             found.set()
 
         checks = [
-            PartChecks(
+            ConsistencyChecker(
                 member.node.id,
                 member.ledger,
                 member.node.peers,

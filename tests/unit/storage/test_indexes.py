@@ -13,10 +13,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.consistency_checks import ConsistencyChecker
 from consensus.fsm.parts import StoredPart
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.groups import liveness, service, sleeping, steward
+from consensus.groups import liveness, reconciler, service, sleeping
 from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
 from consensus.groups.service import Groups
 from consensus.ledger.boot import mark_of
@@ -156,7 +156,7 @@ async def test_a_row_that_was_changed_in_one_copy_of_a_group_is_found(tmp_path: 
         await all_three[0].change(put("a", "1"))
         for filer in all_three:
             node, tell = filer.member.node, partial(diverged, filer)
-            checks = PartChecks(
+            checks = ConsistencyChecker(
                 node.id, filer.member.ledger, node.peers, node.server, diverged=tell, groups=filer.groups
             )
             mesh.nursery.start_soon(checks.run)
@@ -231,7 +231,7 @@ async def test_an_observer_that_slept_throws_away_no_chunk_and_no_key_of_what_it
             observer.files.find("photos", byte.decode())
 
     async with filers(tmp_path, 4) as (mesh, (writer, *_, observer)):
-        monkeypatch.setattr(steward, "wished_voters", lambda slot, ledger, voters: voters)
+        monkeypatch.setattr(reconciler, "wished_voters", lambda slot, ledger, voters: voters)
         await allow_groups(mesh)
         await writer.change(MakeBucket("photos", "1"))
         for generation in (1, 2):

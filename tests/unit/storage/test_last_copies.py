@@ -16,7 +16,7 @@ from mesh.errors import DamagedError, DiskError, UnavailableError
 from storage.chunks import last_copies, plain_chunks
 from storage.chunks.chunk_store import PACKED_BYTES_MAX, ChunkStore
 from storage.chunks.chunks import name_of
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.replication import latency
 from storage.replication import replicator as copies_module
 from storage.replication.chunk_calls import LEAVE
@@ -88,7 +88,7 @@ def test_bytes_of_another_name_leave_nothing(may_wait: bool) -> None:
 
 @pytest.mark.parametrize("is_settled", [False, True])
 def test_one_that_was_taken_on_trust_never_counts_if_it_is_wrong(tmp_path: Path, is_settled: bool) -> None:
-    shelf, right = Shelf(tmp_path), bytes(200_000)
+    shelf, right = LazyChunkStore(tmp_path), bytes(200_000)
     name, wrong = name_of(right), b"!" + right[1:]
     for counted_on in (shelf.get, shelf.renew, shelf.check, lambda name: shelf.put(name, wrong)):
         shelf.put(name, wrong, is_compared=True, may_wait=True)

@@ -34,7 +34,7 @@ from storage.index.index_entries import (
     Versioning,
 )
 from storage.index.index_rules import PART
-from storage.index.seal_counts import SealCounts, counted
+from storage.index.key_usage import SealCounts, counted
 from storage.maintenance.rekey import Rekey
 from tests.tiers import sized
 from tests.tools.index_model import IndexModel

@@ -15,8 +15,8 @@ from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_facts import Context
 from mesh.errors import NoQuorumError
 from mesh.names import NodeId
-from storage.chunks.lazy_store import Shelf
-from storage.replication.capacity import LOOK_EVERY_S, MIB, STEADY_S, Offering
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.replication.capacity import LOOK_EVERY_S, MIB, STEADY_S, CapacityReporter
 
 ME = NodeId("me")
 
@@ -33,8 +33,12 @@ class Disk:
         member = SimpleNamespace(trusted=True)
         state = SimpleNamespace(mesh=self.mesh, layout=self.layout, active_members=lambda: {ME: member})
         ledger: Any = SimpleNamespace(state=state, propose=self._propose)
-        self.offering = Offering(
-            ME, ledger, Shelf(folder), free_bytes=lambda: self.free_bytes, wait=lambda until: trio.sleep_until(until)
+        self.offering = CapacityReporter(
+            ME,
+            ledger,
+            LazyChunkStore(folder),
+            free_bytes=lambda: self.free_bytes,
+            wait=lambda until: trio.sleep_until(until),
         )
 
     async def _propose(self, entry: ForPart, *, deadline: float) -> None:

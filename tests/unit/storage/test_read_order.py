@@ -4,7 +4,7 @@ from math import inf
 
 from mesh.names import NodeId
 from storage.chunks.chunks import name_of
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from storage.replication.read_order import read_order
 from storage.replication.rendezvous import Holder
 
@@ -14,7 +14,7 @@ ME = NODES[0]
 
 def order(zones, rtts, *, down=(), chunk=0):
     """Return the holders of a chunk that ME does not hold, and the order in which ME asks for it."""
-    places = Places(None, tuple(Holder(node, zone) for node, zone in zip(NODES, zones, strict=True)))
+    places = ChunkPlacement(None, tuple(Holder(node, zone) for node, zone in zip(NODES, zones, strict=True)))
     names = (name_of(b"%d" % number) for number in range(100 * chunk, 100 * chunk + 100))
     name = next(name for name in names if ME not in places.holders(name))
     holders = places.holders(name)

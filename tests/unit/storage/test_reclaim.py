@@ -8,7 +8,7 @@ import trio
 
 from mesh.job import Jobs
 from storage.chunks.compaction import Compaction
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.reclaim import SHORT_BYTES, Reclaim
 from tests.unit.storage.test_upkeep import NAME, SEALED, Needed, upkeep_of
 
@@ -42,7 +42,7 @@ class Index(Needed):
 @asynccontextmanager
 async def node(folder, room_bytes):
     trio.lowlevel.current_clock().autojump_threshold = 0  # there are no threads to wait for, and thousands of jumps
-    store, index = Shelf(folder), Index()
+    store, index = LazyChunkStore(folder), Index()
     store.put(NAME, SEALED)
     index.names.add(NAME)
     upkeep = upkeep_of(store, index)

@@ -24,7 +24,7 @@ from storage.index.content import unpack_refs
 from storage.index.index_entries import MakeBucket
 from storage.objects.incoming import Upload
 from storage.replication import redundancy as redundancy_module
-from storage.replication.placement import Places, others_in, reserves_in
+from storage.replication.placement import ChunkPlacement, others_in, reserves_in
 from storage.replication.redundancy import Redundancy
 from tests.unit.consensus.test_leader_duties import ledger
 from tests.unit.consensus.test_ledger import soon
@@ -127,14 +127,14 @@ def test_which_second_node_makes_a_chunk_need_two_copies(changes: dict[str, Any]
     state = ledger(second)
     if is_out:
         state._facts.outs[second.node_id] = Mock(Out)
-    places = Places(table(member(1).node_id), others_in(state), reserves=reserves_in(state))
+    places = ChunkPlacement(table(member(1).node_id), others_in(state), reserves=reserves_in(state))
     assert places.enough(NAME) == copies
     assert places.stand_ins(NAME) == (second.node_id,) * (copies - 1)
 
 
 async def test_a_chunk_waits_for_a_node_that_is_still_starting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with keepers(tmp_path, 2, holding=1) as ((one, two), mesh):
-        joining = Places(mesh.table, mesh.others[:1], reserves=mesh.others[1:], has_newcomers=True)
+        joining = ChunkPlacement(mesh.table, mesh.others[:1], reserves=mesh.others[1:], has_newcomers=True)
         monkeypatch.setattr(mesh, "places", lambda node_id: joining)
         monkeypatch.setattr(two.copies, "_check_copy", Mock(side_effect=[UnavailableError("starting")] * 2 + [None]))
         sealed = CIPHER.seal(b"content").ciphertext

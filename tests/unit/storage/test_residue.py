@@ -12,7 +12,7 @@ import trio
 from mesh.errors import ExhaustedError
 from storage.chunks.chunk_store import Opened
 from storage.chunks.chunks import CHUNK_BYTES, Plain
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.index.content import unpack_refs
 from storage.index.index_rules import version_name
 from storage.maintenance.repair import KEPT_S
@@ -26,7 +26,7 @@ from tests.unit.storage.test_upkeep import upkeep_of
 class OnlyHolder:
     """The way to one node's chunks."""
 
-    def __init__(self, store: Shelf) -> None:
+    def __init__(self, store: LazyChunkStore) -> None:
         self._store = store
 
     async def keep(self, name: bytes, sealed: bytes, *, deadline: float) -> None:
@@ -42,7 +42,7 @@ class OnlyHolder:
 @pytest.mark.autojump
 async def test_what_a_quota_refused_or_a_newer_key_replaced_is_collected(tmp_path: Path) -> None:
     (tmp_path / "chunks").mkdir()
-    store = Shelf(tmp_path / "chunks")
+    store = LazyChunkStore(tmp_path / "chunks")
     copies: Any = OnlyHolder(store)
     files, _, keys = fake_files(tmp_path, Objects(copies))
     upkeep = upkeep_of(store, files)  # type: ignore[arg-type]  # the whole of it, for once
@@ -71,7 +71,7 @@ async def test_what_a_quota_refused_or_a_newer_key_replaced_is_collected(tmp_pat
 @pytest.mark.autojump
 async def test_what_an_old_version_needs_stays_as_long_as_it_does(tmp_path: Path) -> None:
     (tmp_path / "chunks").mkdir()
-    store = Shelf(tmp_path / "chunks")
+    store = LazyChunkStore(tmp_path / "chunks")
     copies: Any = OnlyHolder(store)
     files, _, _ = fake_files(tmp_path, Objects(copies))
     versions = Versions(files)

@@ -16,16 +16,16 @@ from consensus.layout.change import Holder as Member
 from consensus.layout.change import next_layout
 from consensus.layout.table import COPIES
 from consensus.log.disk import NoSpace
-from daemon.base.changes import Pulse
+from daemon.base.changes import ChangeSignal
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from mesh.names import NodeId
 from storage.chunks.chunks import ChunkCipher, name_of
-from storage.chunks.lazy_store import Shelf
+from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance import repair as upkeep_module
-from storage.maintenance.repair import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, Upkeep
+from storage.maintenance.repair import AGAIN_S, KEPT_S, KNOWN_S, RETURN_S, SWEEP_EVERY_S, RepairWorker
 from storage.replication.chunk_calls import ChunksHeld
-from storage.replication.placement import Places
+from storage.replication.placement import ChunkPlacement
 from storage.replication.rendezvous import Holder
 from storage.replication.throttle import Throttle
 from tests.unit.storage.fake_files import lone_uploads
@@ -56,23 +56,23 @@ async def barrier(*, deadline: float) -> int:
     return 1
 
 
-def upkeep_of(store: Shelf, files: Needed, others: Any = None, **more: Any) -> Upkeep:
+def upkeep_of(store: LazyChunkStore, files: Needed, others: Any = None, **more: Any) -> RepairWorker:
     ledger: Any = SimpleNamespace(read_barrier=barrier)
     me = NodeId("a" * 52)
     told: dict[str, Any] = {
-        "places": lambda: Places(None, ()),
+        "places": lambda: ChunkPlacement(None, ()),
         "wait": trio.sleep_until,
         "throttle": Throttle(),
         "jobs": Jobs(),
         "note": lambda kind, text: None,
         **more,
     }
-    return Upkeep(me, store, others, files, lone_uploads(), ledger, **told)  # type: ignore[arg-type]
+    return RepairWorker(me, store, others, files, lone_uploads(), ledger, **told)  # type: ignore[arg-type]
 
 
 @pytest.mark.autojump
 async def test_what_no_file_needs_for_long_goes(tmp_path: Path) -> None:
-    store, files = Shelf(tmp_path), Needed()
+    store, files = LazyChunkStore(tmp_path), Needed()
     upkeep = upkeep_of(store, files)
     store.put(NAME, SEALED)
     assert await upkeep.sweep() == 0
@@ -88,7 +88,7 @@ async def test_what_no_file_needs_for_long_goes(tmp_path: Path) -> None:
 
 @pytest.mark.autojump
 async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_chunks(tmp_path: Path) -> None:
-    store, files = Shelf(tmp_path), Needed()
+    store, files = LazyChunkStore(tmp_path), Needed()
     upkeep = upkeep_of(store, files)
     store.put(NAME, SEALED)
     assert await upkeep.sweep() == 0
@@ -104,7 +104,7 @@ async def test_an_object_that_was_finished_while_the_index_was_read_keeps_its_ch
 @pytest.mark.autojump
 async def test_a_file_that_cannot_be_read_is_told_and_keeps_no_other_one_from_having_copies(tmp_path: Path) -> None:
     """What a sweep met on its way to an object is needless for it, and was so for ever if no later one came through."""
-    store, files, notes = Shelf(tmp_path), Needed(), list[str]()
+    store, files, notes = LazyChunkStore(tmp_path), Needed(), list[str]()
     upkeep = upkeep_of(store, files, note=lambda kind, text: notes.append(kind))
     store.put(NAME, SEALED)
     await upkeep.sweep()
@@ -135,9 +135,9 @@ class Others:
 async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_next_look(
     tmp_path: Path,
 ) -> None:
-    store, files, others = Shelf(tmp_path), Needed(), Others()
+    store, files, others = LazyChunkStore(tmp_path), Needed(), Others()
     holders = tuple([Holder(NodeId(name * 52), "") for name in "ab"])
-    upkeep = upkeep_of(store, files, others, places=lambda: Places(None, holders))
+    upkeep = upkeep_of(store, files, others, places=lambda: ChunkPlacement(None, holders))
     store.put(NAME, SEALED)
     await upkeep.repair()
     assert not others.given, "no object needs it yet"
@@ -149,7 +149,7 @@ async def test_an_object_on_its_way_during_a_sweep_has_its_copies_made_at_the_ne
 
 @pytest.mark.autojump
 async def test_a_full_disk_does_not_end_the_node(tmp_path: Path) -> None:
-    store, looks, looked = Shelf(tmp_path), 0, trio.Event()
+    store, looks, looked = LazyChunkStore(tmp_path), 0, trio.Event()
 
     def names() -> Iterator[bytes]:
         nonlocal looks
@@ -182,7 +182,9 @@ async def test_once_all_moves_have_ended_all_is_looked_through(tmp_path: Path) -
         tables.pop(0)
 
     looked = trio.Event()
-    upkeep = upkeep_of(Shelf(tmp_path), Needed(), places=lambda: Places(tables[0], ()), wait=next_table)
+    upkeep = upkeep_of(
+        LazyChunkStore(tmp_path), Needed(), places=lambda: ChunkPlacement(tables[0], ()), wait=next_table
+    )
 
     async def repair() -> int:
         rounds.append(len(tables))
@@ -202,7 +204,7 @@ async def test_a_node_without_pieces_does_not_open_the_index(tmp_path: Path) -> 
     """In a mesh without files it would cost each node a megabyte, and five descriptors."""
     files = Needed()
     files.needed_chunks = None  # type: ignore[assignment,method-assign]  # whoever calls it fails
-    assert await upkeep_of(Shelf(tmp_path), files).sweep() == 0
+    assert await upkeep_of(LazyChunkStore(tmp_path), files).sweep() == 0
 
 
 async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,8 +230,8 @@ async def test_repair_goes_on_with_a_full_disk(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.autojump
 async def test_it_is_looked_at_once_what_a_node_lacks_that_has_returned(tmp_path: Path) -> None:
-    pulse, present = Pulse(), {(NodeId("other"), b"first start")}
-    upkeep = upkeep_of(Shelf(tmp_path), Needed(), wait=pulse.reader(), present=lambda: frozenset(present))
+    pulse, present = ChangeSignal(), {(NodeId("other"), b"first start")}
+    upkeep = upkeep_of(LazyChunkStore(tmp_path), Needed(), wait=pulse.reader(), present=lambda: frozenset(present))
     upkeep.repair = repair = AsyncMock()  # type: ignore[method-assign]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(upkeep.run)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.groups.reconciler import Change, HandOver, Step, Wait, next_step
 from consensus.groups.state import Enrol
-from consensus.groups.steward import Change, HandOver, Step, Wait, next_step
 from consensus.raft.messages import configuration_of
 from mesh.names import NodeId
 from tests.tiers import sized

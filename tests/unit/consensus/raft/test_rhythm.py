@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import Append, Appended, Heartbeat, ReadRequest
-from consensus.raft.thrift import STEADY
+from consensus.raft.quorum_first import STEADY
 from tests.unit.consensus.raft.dialogue import Dialogue, name
 
 CONFIG = RaftConfig(heartbeat_s=100.0, election_min_s=500.0, election_max_s=1000.0)

@@ -6,7 +6,7 @@ import pytest
 
 from consensus.raft.config import RaftConfig
 from consensus.raft.messages import Append, Appended, ReadRequest
-from consensus.raft.thrift import LACKING_BYTES_MAX, LACKING_MAX
+from consensus.raft.quorum_first import LACKING_BYTES_MAX, LACKING_MAX
 from tests.unit.consensus.raft.dialogue import Dialogue, name
 
 LATER_S = RaftConfig().commit_wait_s

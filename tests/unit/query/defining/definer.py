@@ -8,7 +8,7 @@ from query.backend import Notice
 from query.catalog.catalog import Catalog
 from query.catalog.definitions import Object, Table
 from query.defining.plan import plan_definition
-from query.defining.planned import Context, Planned
+from query.defining.plan_types import Context, DdlPlan
 from query.parse import command_tree as commands
 from query.parse.definition_tree import Definition
 from query.parse.statement import parse, split
@@ -26,19 +26,19 @@ class Definer:
         self.notices: tuple[Notice, ...] = ()
         self._numbers = count(16384)
 
-    def run(self, script: str) -> Planned:
+    def run(self, script: str) -> DdlPlan:
         """What the last one of these definitions came to."""
-        planned: Planned | None = None
+        planned: DdlPlan | None = None
         for text in split(script):
             planned = self.define(text)
         assert planned is not None, "there was a definition"
         return planned
 
-    def define(self, text: str) -> Planned:
+    def define(self, text: str) -> DdlPlan:
         statement = parse(text)
         if isinstance(statement, commands.SetParameter) and statement.name == "role":
             self.role = (statement.values or ("",))[0]
-            return Planned((), "SET")
+            return DdlPlan((), "SET")
         assert isinstance(statement, Definition), text
         role = self.catalog.role(self.role)
         assert role is not None, self.role

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from query.catalog.definitions import Index, Sequence, View
-from query.defining.planned import Convert, Fill, Verify
+from query.defining.plan_types import Convert, Fill, Verify
 from query.errors import SqlError
 from query.parse.written_queries import written
 from tests.unit.query.defining.definer import Definer

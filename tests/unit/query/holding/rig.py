@@ -21,8 +21,8 @@ from query.shards.keys import shard_function
 from query.shards.messages import Comparison, Page, Poll, Report, Scan, Unusable
 from query.shards.snapshot import buffer_size, read_table
 from query.store import equal_values
-from query.store.alone import Alone
 from query.store.columns import compared
+from query.store.standalone import StandaloneStore
 from tests.unit.query.clients import say
 
 ALL = range(1024)
@@ -30,7 +30,7 @@ COLUMNS = "id int PRIMARY KEY, k int NOT NULL, v text"
 
 
 class Rig:
-    def __init__(self, store: Alone, session: SqlSession) -> None:
+    def __init__(self, store: StandaloneStore, session: SqlSession) -> None:
         self.store, self.session, self.holders = store, session, store.holders
         self.reader = store.connect()
         equal_values.provide(self.reader)
@@ -116,7 +116,7 @@ class Rig:
 
 @asynccontextmanager
 async def rig_in(folder: Path, holders: int = 2) -> AsyncIterator[Rig]:
-    with closing(Alone(folder, holders)) as store:
+    with closing(StandaloneStore(folder, holders)) as store:
         rig = Rig(store, await Sessions(store).begin("freecloud", "freecloud", {}))
         with closing(rig.reader):
             yield rig

@@ -16,7 +16,7 @@ from math import inf
 import trio
 
 from query import types
-from query.backend import Notice, Standing, Tell
+from query.backend import Notice, Tell, TransactionStatus
 from query.context.settings import Settings
 from query.errors import SqlError
 from query.prepared import CopyIn, CopyOut, Execution, Prepared, ResultColumn, Row
@@ -134,7 +134,7 @@ class MemorySession:
     user: str = ""
     database: str = ""
     options: Mapping[str, str] = field(default_factory=dict)
-    standing: Standing = Standing.IDLE
+    standing: TransactionStatus = TransactionStatus.IDLE
     settings: Settings = field(default_factory=Settings)
     statements: dict[str, Prepared] = field(default_factory=dict)
     cursors: dict[str, Execution] = field(default_factory=dict)
@@ -191,7 +191,7 @@ class MemorySession:
 
     async def prepare(self, text: str, parameter_types: Sequence[int]) -> Prepared:
         word = text.split()[0].lower()
-        if self.standing is Standing.FAILED and word not in ("rollback", "commit"):
+        if self.standing is TransactionStatus.FAILED and word not in ("rollback", "commit"):
             raise SqlError("25P02", "current transaction is aborted, commands ignored until end of transaction block")
         if word == "select":
             return self._select(text, parameter_types)
@@ -271,14 +271,14 @@ class MemorySession:
         return MemoryExecution(tag="SET")
 
     async def _start(self, words: list[str], _: MemoryPrepared) -> Execution:
-        self.standing = Standing.OPEN
+        self.standing = TransactionStatus.OPEN
         return MemoryExecution(tag="START TRANSACTION" if words[0].lower() == "start" else "BEGIN")
 
     _begin = _start
 
     async def _commit(self, words: list[str], _: MemoryPrepared) -> Execution:
-        has_failed = self.standing is Standing.FAILED
-        self.standing = Standing.IDLE
+        has_failed = self.standing is TransactionStatus.FAILED
+        self.standing = TransactionStatus.IDLE
         self.cursors.clear()
         return MemoryExecution(tag="ROLLBACK" if has_failed else words[0].upper())
 
@@ -322,11 +322,11 @@ class MemorySession:
         if self.fails_at_commit:
             self.fails_at_commit = False
             raise SqlError("23505", 'duplicate key value violates unique constraint "k"', fields={"n": "k"})
-        self.committed += self.standing is Standing.IDLE
+        self.committed += self.standing is TransactionStatus.IDLE
 
     def fail(self) -> None:
-        if self.standing is Standing.OPEN:
-            self.standing = Standing.FAILED
+        if self.standing is TransactionStatus.OPEN:
+            self.standing = TransactionStatus.FAILED
 
     def take_notices(self) -> Sequence[Notice]:
         notices, self.notices = self.notices, []

@@ -9,17 +9,17 @@ import pytest
 
 from mesh.errors import NoQuorumError, OutcomeUnknown
 from query import types
-from query.backend import Standing
+from query.backend import TransactionStatus
 from query.context.settings import Settings
 from query.limits import Limit
 from query.pgwire import replies
-from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.conversation import Conversation
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.requests import SYNC, TERMINATE, bind, describe, execute, parse, query
-from query.pgwire.statements import KnownWays
+from query.pgwire.statements import CodecCache
+from query.pgwire.transport import Answer, ClientGone
 from query.prepared import ResultColumn
 from tests.unit.query.pgwire.dialogues import DIALOGUES, heard, recorded
 from tests.unit.query.pgwire.memory_session import MemoryPrepared, MemorySession
@@ -58,7 +58,7 @@ async def converse(
     session = session or MemorySession()
     session.reports.clear()
     try:
-        await Conversation(protocol, session, line, limits, KnownWays()).run()
+        await Conversation(protocol, session, line, limits, CodecCache()).run()
     except ClientGone:
         assert protocol.take_output() == b"" or not protocol.urgent
     except FatalError as error:
@@ -130,7 +130,7 @@ async def test_a_large_result_leaves_in_blocks_and_not_at_once() -> None:
     line = MemoryLine(iter([query("select n, 'some text' from generate_series(1, 50000) n") + TERMINATE]))
     protocol = ServerProtocol(WireLimits())
     protocol.begin_queries()
-    await Conversation(protocol, MemorySession(), line, WireLimits(), KnownWays()).run()
+    await Conversation(protocol, MemorySession(), line, WireLimits(), CodecCache()).run()
     assert sum(map(len, line.sent)) > 1_000_000
     assert max(map(len, line.sent)) < 300_000
 
@@ -145,7 +145,7 @@ async def test_what_a_client_leaves_open_is_closed() -> None:
     said = query("begin") + parse("", "select n from generate_series(1, 9) n") + bind("", "") + execute("", 2) + SYNC
     session = Watched()
     await converse(said, session=session)
-    assert session.standing is Standing.OPEN
+    assert session.standing is TransactionStatus.OPEN
     assert [each.is_closed for each in begun] == [True, True]
 
 
@@ -162,7 +162,7 @@ async def test_few_bytes_that_ask_for_much_are_answered_piece_by_piece() -> None
     line = MemoryLine(iter([parse("a", wide) + describe("S", "a") * 1000 + SYNC + TERMINATE]))
     protocol = ServerProtocol(WireLimits())
     protocol.begin_queries()
-    await Conversation(protocol, MemorySession(), line, WireLimits(), KnownWays()).run()
+    await Conversation(protocol, MemorySession(), line, WireLimits(), CodecCache()).run()
     assert sum(map(len, line.sent)) > 20_000_000
     assert max(map(len, line.sent)) < 300_000
 
@@ -187,7 +187,7 @@ async def test_whoever_wants_much_lets_others_have_their_turn(said: bytes) -> No
     line = MemoryLine(iter([said + SYNC + TERMINATE]))
     protocol = ServerProtocol(WireLimits())
     protocol.begin_queries()
-    await Conversation(protocol, MemorySession(), line, WireLimits(), KnownWays()).run()
+    await Conversation(protocol, MemorySession(), line, WireLimits(), CodecCache()).run()
     assert line.turns_given > 10
 
 
@@ -199,7 +199,7 @@ def test_names_of_objects_are_written_as_the_session_knows_them() -> None:
         def name_of(self, type_: int, value: int) -> str:
             return self.name
 
-    known, texts = KnownWays(), []
+    known, texts = CodecCache(), []
     prepared = MemoryPrepared("select 1::regclass", (), (ResultColumn("regclass", types.REGCLASS),))
     for name in ("mine", "yours"):
         settings = Settings(objects=Names(name))  # type: ignore[arg-type]
@@ -222,5 +222,5 @@ async def test_a_connection_that_fails_in_no_known_way_ends_and_is_not_asked_aga
     line, protocol = Broken(iter(())), ServerProtocol(WireLimits())
     protocol.begin_queries()
     with pytest.raises(ClientGone):
-        await Conversation(protocol, MemorySession(), line, WireLimits(), KnownWays()).run()
+        await Conversation(protocol, MemorySession(), line, WireLimits(), CodecCache()).run()
     assert line.asked == 1

@@ -11,22 +11,22 @@ import trio
 import trio.testing
 
 from mesh.http.reactor import reacting
-from query.pgwire.client_line import Tell
 from query.pgwire.framing import FatalError
-from query.pgwire.line import SocketLine
+from query.pgwire.socket_transport import SocketTransport
+from query.pgwire.transport import Tell
 
 ASKED = 300
 
 
 @asynccontextmanager
-async def connected() -> AsyncIterator[tuple[SocketLine, socket.socket, trio.Nursery]]:
+async def connected() -> AsyncIterator[tuple[SocketTransport, socket.socket, trio.Nursery]]:
     """A line that has heard of its client before, and the client's end."""
     mine, its = socket.socketpair()
     mine.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
     with its:
         its.settimeout(0)
         async with reacting() as reactor, trio.open_nursery() as nursery:
-            line = SocketLine(trio.SocketStream(trio.socket.from_stdlib_socket(mine)), 60)
+            line = SocketTransport(trio.SocketStream(trio.socket.from_stdlib_socket(mine)), 60)
             line.settle(reactor)
             its.send(b"hello")
             assert await line.receive() == b"hello"

@@ -10,15 +10,15 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from query.backend import Standing, Tell
+from query.backend import Tell, TransactionStatus
 from query.pgwire import replies, requests
-from query.pgwire.client_line import Answer, ClientGone
 from query.pgwire.conversation import Conversation
 from query.pgwire.framing import FatalError
 from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.requests import SYNC, bind, close, copy_data, copy_fail, describe, execute, parse, query
-from query.pgwire.statements import KnownWays
+from query.pgwire.statements import CodecCache
+from query.pgwire.transport import Answer, ClientGone
 from query.prepared import Prepared, Row
 from query.types import Value
 from tests.unit.query.pgwire.dialogues import heard
@@ -63,13 +63,13 @@ class Quick(MemorySession):
         return None
 
     def done_now(self, prepared: Prepared, parameters: Sequence[Value], tell: Tell) -> str | None:
-        if self.standing is not Standing.OPEN:
+        if self.standing is not TransactionStatus.OPEN:
             return None
         try:
             self.execute(prepared, parameters).send(None)
         except StopIteration as end:
             tag: str = end.value.tag
-            if self.standing is Standing.OPEN:
+            if self.standing is TransactionStatus.OPEN:
                 return tag
             trio.lowlevel.current_trio_token().run_sync_soon(tell, tag)  # others have to agree to a COMMIT
             return ""
@@ -91,7 +91,7 @@ async def _heard(line: MemoryLine, session: MemorySession) -> list[str]:
     protocol.begin_queries()
     session.reports.clear()
     try:
-        await Conversation(protocol, session, line, WireLimits(), KnownWays()).run()
+        await Conversation(protocol, session, line, WireLimits(), CodecCache()).run()
     except ClientGone:
         pass
     except FatalError as error:

@@ -16,19 +16,19 @@ from hypothesis import strategies as st
 from mesh.http.streams import SocketByteStream
 from mesh.tracing.spans import TEXT_CHARACTERS_MAX, OpenSpan, Span
 from query.channel import spans as channel
-from query.channel.line import Line
+from query.channel.endpoint import NodeChannel
 from query.channel.messages import SpanBatch
 from query.channel.spans import SpanQueue, read_batch
 from query.errors import SqlError
 from query.pgwire.client import PgClient
-from query.pgwire.client_line import ClientGone
 from query.pgwire.conversation import Conversation
 from query.pgwire.limits import WireLimits
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.requests import SYNC, bind, describe, execute, parse, query
-from query.pgwire.statements import KnownWays
+from query.pgwire.statements import CodecCache
 from query.pgwire.trace_comments import find_context, without_comment
 from query.pgwire.tracing import StatementTracer
+from query.pgwire.transport import ClientGone
 from query.session.session import SqlSession
 from tests.fuzz import traces
 from tests.unit.query.clients import sessions_at
@@ -86,7 +86,7 @@ class Recorded(SpanQueue):
 async def converse(session: SqlSession, pieces: Sequence[bytes], queue: SpanQueue | None) -> Answering:
     protocol, line = ServerProtocol(WireLimits()), Answering(iter(pieces))
     protocol.begin_queries()
-    conversation = Conversation(protocol, session, line, WireLimits(), KnownWays())
+    conversation = Conversation(protocol, session, line, WireLimits(), CodecCache())
     if queue is not None:
         conversation.tracer = StatementTracer(queue, conversation, "shop")
     with suppress(ClientGone):
@@ -184,7 +184,7 @@ def test_spans_are_bounded_while_the_daemon_does_not_read() -> None:
 async def fill_and_drain() -> None:
     ours, theirs = socket.socketpair()
     ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
-    queue, line, admitted = SpanQueue(), Line(ours), 0
+    queue, line, admitted = SpanQueue(), NodeChannel(ours), 0
     span = OpenSpan(CONTEXT, "\U0001f600" * TEXT_CHARACTERS_MAX, "server")
     span.attributes["db.namespace"] = span.name
     with ours, theirs:
@@ -198,7 +198,7 @@ async def fill_and_drain() -> None:
             assert admitted == channel.STATEMENTS_PER_SECOND_MAX + channel.QUEUED_MAX
             nursery.start_soon(line.run)
             received: list[Span] = []
-            async for message in (heard := Line(theirs).heard()):
+            async for message in (heard := NodeChannel(theirs).heard()):
                 assert isinstance(message, SpanBatch)
                 received += read_batch(message)
                 if len(received) == admitted:

@@ -11,8 +11,8 @@ import msgpack
 from mesh.errors import FreecloudError
 from query.catalog.definitions import CATALOG, Column, Object, Table
 from query.errors import SqlError
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, Stage, TableChanges, TableRead
+from query.store.standalone import StandaloneStore
 from query.types import Value
 
 
@@ -20,7 +20,7 @@ class Script:
     """A store, and somebody who knows all of it."""
 
     def __init__(self, folder: Path) -> None:
-        self.store = Alone(folder)
+        self.store = StandaloneStore(folder)
         self.reader = self.store.connect()
 
     def entry_of(self, oid: int) -> int:

@@ -9,13 +9,13 @@ import pytest
 
 from query.catalog.definitions import CATALOG, Column, Key, Table
 from query.errors import SqlError
-from query.store.alone import Alone
 from query.store.entries import SQL, Commit, ObjectChange, Reserve, TableChanges
+from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT
 
 
 async def test_what_was_proposed_is_read_by_the_next_statement(tmp_path: Path) -> None:
-    store = Alone(tmp_path / "sql")
+    store = StandaloneStore(tmp_path / "sql")
     reader = store.connect()
     oid, _ = map(int, (await store.propose(SQL.encode(Reserve(0, 2)), deadline=0)).split())
     key = Key(oid + 1, "people_pkey", (1,), primary=True)

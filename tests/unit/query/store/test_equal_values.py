@@ -9,10 +9,10 @@ import msgpack
 
 from consensus.fsm.sqlite_state import SqliteState
 from query.catalog.definitions import CATALOG, Column, Key, Table
-from query.store.alone import KEY
 from query.store.entries import DEFINITIONS_LEVEL, FEATURE_LEVEL, SQL, Commit, ObjectChange, level_of
 from query.store.equal_values import canonical
 from query.store.physical import create_table, indexes_of
+from query.store.standalone import KEY
 from query.store.tables import STORE_TABLES
 from query.types import JSONB
 

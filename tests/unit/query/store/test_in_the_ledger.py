@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from consensus.fsm.part_checks import PartChecks
+from consensus.fsm.consistency_checks import ConsistencyChecker
+from consensus.fsm.encrypted_sqlite import connect_to_read
 from consensus.fsm.parts import StoredPart
-from consensus.fsm.sealed_sqlite import connect_to_read
 from consensus.fsm.sqlite_part import SqlitePart
 from consensus.ledger.ledger_entries import ForPart
 from consensus.ledger.ledger_state import LedgerState
@@ -103,7 +103,9 @@ async def test_a_row_that_was_changed_behind_one_replicas_back_is_found(tmp_path
             found.set()
 
         checks = [
-            PartChecks(one.node.id, one.ledger, one.node.peers, one.node.server, diverged=partial(diverged, number))
+            ConsistencyChecker(
+                one.node.id, one.ledger, one.node.peers, one.node.server, diverged=partial(diverged, number)
+            )
             for number, one in enumerate(mesh.members)
         ]
         for each in checks:

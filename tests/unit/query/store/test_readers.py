@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from query.catalog.definitions import Key
-from query.store.alone import KEY
+from query.store.standalone import KEY
 from query.types import INT4
 from tests.unit.query.store.script import Script, table_of
 
@@ -18,7 +18,7 @@ SUM = 1000
 
 READER = """
 import sys
-from consensus.fsm.sealed_sqlite import connect_to_read
+from consensus.fsm.encrypted_sqlite import connect_to_read
 path, key, endless = sys.argv[1], bytes.fromhex(sys.argv[2]), sys.argv[3] == "endless"
 seen = 0
 while True:

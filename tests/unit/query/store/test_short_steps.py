@@ -16,12 +16,12 @@ import trio.testing
 
 from query.catalog.definitions import Index, IndexPart, Key, Object, Table
 from query.errors import SqlError
-from query.store import duplicates, leaving, upkeep
-from query.store.alone import Alone
-from query.store.filling import FIRST
+from query.store import deferred_drops, duplicates, maintenance
+from query.store.index_backfill import FIRST
+from query.store.maintenance import StoreMaintenance
 from query.store.references import ALL, References
+from query.store.standalone import StandaloneStore
 from query.store.tables import StoreTables
-from query.store.upkeep import Upkeep
 from query.types import INT4, NUMERIC, TEXT
 from tests.unit.query.store.script import Script, table_of
 from tests.unit.query.store.test_upkeep import check_whole, fill, tables
@@ -46,7 +46,7 @@ def stored(script: Script) -> StoreTables:
 
 @pytest.fixture
 def script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Script]:
-    monkeypatch.setattr(leaving, "LARGE_ROWS", 10)
+    monkeypatch.setattr(deferred_drops, "LARGE_ROWS", 10)
     script = Script(tmp_path / "store")
     stored(script).filling.large_rows = 10
     script.put(PEOPLE)
@@ -66,7 +66,7 @@ def pages_read(script: Script, act: Callable[[], object]) -> int:
 
 async def keep(script: Script) -> None:
     """Do all that is to be done for now."""
-    keeper = Upkeep(script.store.part)
+    keeper = StoreMaintenance(script.store.part)
     while await keeper._do_next(stored(script)):
         pass
 
@@ -99,7 +99,7 @@ def take_copy(script: Script, folder: Path) -> None:
     part._state.become()
     script.reader.close()
     script.store.close()
-    script.store = Alone(folder / "store")
+    script.store = StandaloneStore(folder / "store")
     script.reader = script.store.connect()
 
 
@@ -230,11 +230,11 @@ async def test_who_has_watched_says_what_all_rows_say(script: Script, monkeypatc
 async def test_an_index_that_nobody_takes_over_is_not_watched_for_ever(
     script: Script, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(upkeep, "WATCH_S_MAX", 0)
+    monkeypatch.setattr(maintenance, "WATCH_S_MAX", 0)
     script.put(AHEAD)
     await keep(script)
     assert stored(script).duplicates.is_watching
-    keeper = Upkeep(script.store.part)
+    keeper = StoreMaintenance(script.store.part)
     keeper._wanted = trio.Event()
     await keeper._watch(stored(script).duplicates)
     assert not stored(script).duplicates.is_watching

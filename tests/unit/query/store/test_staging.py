@@ -9,8 +9,8 @@ import pytest
 
 from query.catalog.definitions import Key
 from query.errors import SqlError
-from query.execution import pieces
-from query.execution.pieces import ChangedRows, in_pieces
+from query.execution.commit import chunks as pieces
+from query.execution.commit.chunks import ChangedRows, in_pieces
 from query.store import staging
 from query.store.staging import KEPT_MS
 from query.types import INT4

@@ -12,9 +12,9 @@ import trio
 
 from query.catalog.definitions import Index, IndexPart, Key, Object, Table
 from query.errors import SqlError
-from query.store.alone import Alone
-from query.store.filling import LARGE_ROWS
-from query.store.upkeep import Upkeep
+from query.store.index_backfill import LARGE_ROWS
+from query.store.maintenance import StoreMaintenance
+from query.store.standalone import StandaloneStore
 from query.types import INT4, TEXT
 from tests.unit.query.store.script import Script, table_of, words
 
@@ -53,7 +53,7 @@ def check_whole(script: Script, *names: str) -> None:
 async def fill(script: Script) -> None:
     """Until nothing is left to be done."""
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Upkeep(script.store.part).run)
+        nursery.start_soon(StoreMaintenance(script.store.part).run)
         with script.store.part.reading() as tables:
             while tables.filling.first() or tables.leaving.first():  # noqa: ASYNC110 (it tells nobody, for nobody waits for it)
                 await trio.sleep(0.001)
@@ -102,7 +102,7 @@ async def test_a_copy_of_an_index_that_lacks_rows_gets_them_elsewhere(script: Sc
         other.store.part._state.prepare(received)
     copy.close()
     other.store.part._state.become()
-    other.store = Alone(tmp_path / "other")
+    other.store = StandaloneStore(tmp_path / "other")
     other.commit(script.delete(PEOPLE, 3, 7))
     await fill(other)
     check_whole(other, "i20020")

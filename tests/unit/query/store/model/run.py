@@ -31,10 +31,10 @@ from query.shards.messages import Page, Poll, Scan, Unusable
 from query.shards.shard_map import Holder, ShardMap, reported
 from query.shards.snapshot import read_map, read_table, store_index
 from query.shards.transitions import Advance, Assign, Assignment
-from query.store.alone import Alone
 from query.store.catalog import FIRST_ENTRY
 from query.store.entries import SQL
 from query.store.sharded import trimming
+from query.store.standalone import StandaloneStore
 from tests.tools.store_model import StoreModel
 from tests.unit.query.store.model.transactions import (
     DEFINITIONS,
@@ -71,7 +71,7 @@ class Run:
     def __init__(self, folder: Path, seed: int) -> None:
         self.counts = Counter[str]()
         self._rng = random.Random(seed)
-        self._store, self._replica = Alone(folder, len(HOLDERS)), StoreModel()
+        self._store, self._replica = StandaloneStore(folder, len(HOLDERS)), StoreModel()
         self._newest = self._store.connect()
         self._whole = Whole()
         kinds = self._rng.choice((DEFINITIONS, self._rng.sample(DEFINITIONS, 1)))

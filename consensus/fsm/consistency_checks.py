@@ -1,0 +1,183 @@
+"""Periodic consistency check of the state files across nodes.
+
+A bug, a bad disk or a manual edit can make replicas diverge without failing any checksum. So the leader periodically
+commits a check entry. Each node computes a digest of its state at that entry in the background and compares it with its
+peers' digests. A node that disagrees with the majority discards its file and fetches a copy.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import field
+
+import trio
+
+from consensus.fsm.parts import CHECK, PartView, StoredPart
+from consensus.groups.hosted import HostedGroup
+from consensus.groups.service import Groups
+from consensus.ledger.ledger import Ledger
+from consensus.ledger.ledger_entries import ForPart
+from mesh.dataclass import dataclass
+from mesh.errors import DamagedError, FreecloudError, MissingError
+from mesh.names import NodeId, Role
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.versioned import Codec
+
+CHECK_EVERY_S = 3600.0
+
+DIGEST_S = 600.0
+"""Timeout for a peer's digest: long enough for the slowest disk to read the whole state."""
+
+PROPOSE_S = 10.0
+
+WAIT_S = 60.0
+"""How long a digest request waits for this node to apply the check entry, which it skips if it fetches a newer file."""
+
+DIGESTS = Codec()
+
+
+@DIGESTS.message("part.ask-digest")
+@dataclass(frozen=True, slots=True)
+class AskDigest:
+    """Requests a sub-state-machine's digest at a check entry. The peer replies once it has computed the digest."""
+
+    part: str
+    index: int
+
+
+@DIGESTS.message("part.digest")
+@dataclass(frozen=True, slots=True)
+class Digest:
+    digest: bytes  # the schema version, a colon, and the digest of the rows
+
+
+DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+
+
+@dataclass(slots=True)
+class _LatestCheck:
+    """The latest consistency check of one sub-state-machine."""
+
+    index: int = 0
+    digest: bytes = b""
+    done: trio.Event = field(default_factory=trio.Event)
+
+
+class ConsistencyChecker:
+    """The background task that compares this node's state files with its peers' by digest.
+
+    Args:
+        me: This node.
+        ledger: The cluster-state group, whose state files are checked.
+        peers: Sends requests to other nodes.
+        server: Where the RPC method is registered.
+        diverged: Called with a sub-state-machine that differs from the majority, and an explanation.
+        groups: Further Raft groups whose state files are checked.
+        check_every_s: How often a leader proposes a check.
+    """
+
+    def __init__(
+        self,
+        me: NodeId,
+        ledger: Ledger,
+        peers: Peers,
+        server: RpcServer,
+        *,
+        diverged: Callable[[StoredPart, str], None],
+        groups: Groups | None = None,
+        check_every_s: float = CHECK_EVERY_S,
+    ) -> None:
+        self._me = me
+        self._ledger = ledger
+        self._peers = peers
+        self._diverged = diverged
+        self._check_every_s = check_every_s
+        self._groups = groups
+        self._looked: dict[str, _LatestCheck] = {}
+        self._has_looked = trio.Event()  # set and replaced whenever a check starts
+        self._threads = trio.CapacityLimiter(1)
+        server.register(DIGEST, self._serve)
+
+    async def run(self) -> None:
+        """Compare digests whenever a check entry is applied, until cancelled."""
+        async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
+            nursery.start_soon(self._have_all_look)
+            nursery.start_soon(self._follow_groups, nursery)
+            async for _ in changes:
+                self._look(nursery)
+
+    async def _follow_groups(self, nursery: trio.Nursery) -> None:
+        while self._groups is not None:
+            news = self._groups.news
+            self._look(nursery)
+            await news.wait()
+
+    def _parts(self) -> dict[str, tuple[StoredPart, Ledger | HostedGroup]]:
+        """Return each file-backed sub-state-machine with its Raft group, by name."""
+        hosted = () if self._groups is None else self._groups.hosted.values()
+        return {
+            **{name: (part, self._ledger) for name, part in self._ledger.state.stored_parts.items()},
+            **{group.part.name: (group.part, group) for group in hosted},
+        }
+
+    def _look(self, nursery: trio.Nursery) -> None:
+        for part, _ in self._parts().values():
+            if (view := part.take_view()) is not None:
+                looked = self._looked[part.name] = _LatestCheck(view.applied)
+                nursery.start_soon(self._compare, part, looked, view)
+                self._has_looked.set()
+                self._has_looked = trio.Event()
+
+    async def _have_all_look(self) -> None:
+        while True:
+            await trio.sleep(self._check_every_s)
+            for part, log in self._parts().values():
+                if log.is_leader and part.applied:
+                    with suppress(FreecloudError):  # the next round retries
+                        await self.propose(part.name)
+
+    async def propose(self, part: str) -> None:
+        """Make all nodes compare their digests of a sub-state-machine now. Raises as `Ledger.propose`."""
+        _, log = self._parts()[part]
+        await log.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
+
+    async def _compare(self, part: StoredPart, looked: _LatestCheck, view: PartView) -> None:
+        try:
+            looked.digest = await trio.to_thread.run_sync(view.take_digest, limiter=self._threads)
+        except DamagedError as error:  # the digest reads pages that nothing else does
+            part.discard(error)
+            return
+        looked.done.set()
+        found = Counter([looked.digest])
+        members = self._ledger.state.active_members()
+        others = [node_id for node_id, member in members.items() if member.trusted and node_id != self._me]
+
+        async def ask(node_id: NodeId) -> None:
+            with suppress(FreecloudError):  # the peer is down or past this check; the others suffice
+                deadline = trio.current_time() + DIGEST_S
+                answer = await self._peers.call(node_id, DIGEST, AskDigest(part.name, looked.index), deadline=deadline)
+                if answer.digest.partition(b":")[0] == looked.digest.partition(b":")[0]:  # same schema version
+                    found[answer.digest] += 1
+
+        async with trio.open_nursery() as nursery:
+            for node_id in others:
+                nursery.start_soon(ask, node_id)
+        digest, count = found.most_common(1)[0]
+        if digest != looked.digest and 2 * count > found.total():
+            why = f"its checksum at entry {looked.index} differs from that on {count} of {found.total()} nodes"
+            self._diverged(part, why)
+
+    async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
+        """Return the local digest at a check entry, waiting if the requester reached that entry first."""
+        with trio.move_on_after(WAIT_S):
+            while (
+                looked := self._looked.get(ask.part, _LatestCheck())
+            ).index < ask.index and ask.part in self._parts():
+                await self._has_looked.wait()
+        if looked.index != ask.index:
+            raise MissingError(f"this node has no checksum of {ask.part!r} at entry {ask.index}")
+        await looked.done.wait()
+        return Digest(looked.digest)

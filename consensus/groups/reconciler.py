@@ -1,0 +1,186 @@
+"""The membership reconciler, with which an index group's leader moves it to the desired voters step by step.
+
+    node removed, or new Raft store  → removed from the configuration
+    node is desired                  → enrolled → learner → voter, replacing one that is not desired
+    the leader is not desired        → it hands over, and its successor removes it
+    the leader is stopping           → it hands over, even if it stays a voter
+
+The group stays available throughout. Every trusted node already has a copy, so a change transfers almost no data.
+
+The reconciler does no I/O: it calls the group and reports when it should run again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+
+from consensus.groups.placement import wished_voters
+from consensus.groups.sleeping import SleepingGroup
+from consensus.groups.state import Enrol, Seals, for_group
+from consensus.ledger.ledger_entries import LEDGER, Proposal
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.voters import is_stopping
+from consensus.proposals.messages import NO_SESSION
+from consensus.raft.messages import Configuration
+from consensus.raft.outputs import RaftStatus
+from consensus.replica.group_core import HAND_OVER_S, HAND_OVER_S_MAX
+from mesh.dataclass import dataclass
+from mesh.machine import ASLEEP
+from mesh.names import NodeId
+
+TOKEN = 0
+"""The proposal token of the reconciler's entries, whose results are ignored. Client tokens start at 1."""
+
+AGAIN_S_MIN, AGAIN_S_MAX = 0.02, 1.0
+"""Polling backoff range, because no event signals that a learner has caught up or a voter is reachable again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    voters: frozenset[NodeId]
+    learners: frozenset[NodeId]
+
+
+@dataclass(frozen=True, slots=True)
+class HandOver:
+    """The reconciliation step that transfers leadership to another voter."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """The reconciliation step that waits for learners to catch up or for an earlier change to finish."""
+
+
+Step = Enrol | Seals | Change | HandOver | Wait
+
+
+def seals_of(ledger: LedgerState) -> Seals:
+    """Return the oldest data key generation that the local cluster state allows for new data."""
+    newest = ledger.newest_key("data")
+    generation = 0 if newest is None else newest.generation + newest.retire
+    return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
+
+
+def next_step(
+    me: NodeId,
+    configuration: Configuration,
+    wish: frozenset[NodeId],
+    *,
+    stores: Mapping[NodeId, bytes],
+    enrolled: Mapping[NodeId, bytes],
+    ready: frozenset[NodeId],
+    hands_over: bool = False,
+) -> Step | None:
+    """Return the next membership step towards the desired voters, or None if they are in place.
+
+    Args:
+        me: The leader.
+        configuration: The committed configuration.
+        wish: The desired voters. If empty, no node is eligible and the current voters stay.
+        stores: Each trusted member's Raft store id according to the cluster state.
+        enrolled: The store ids according to the group.
+        ready: The nodes that are alive and caught up.
+        hands_over: Another voter should lead, even if this one stays a voter.
+    """
+    voters, learners = configuration.voters, configuration.learners
+    void = {node for node in voters | learners if node != me and stores.get(node) != enrolled.get(node)}
+    if void:
+        return Change(voters - void, learners - void)
+    missing = wish - voters
+    for node in sorted(missing - learners):
+        if enrolled.get(node) != stores[node]:
+            return Enrol(node, stores[node])
+    if learners != missing:
+        return Change(voters, missing)
+    chosen = voters | (missing & ready)
+    unwished = sorted(chosen - wish - {me}, key=lambda node: (node in ready, node))  # dead or lagging ones first
+    surplus = unwished[: max(0, len(chosen - ({me} - wish)) - len(wish))] if wish else []
+    if (chosen := chosen.difference(surplus)) != voters:
+        return Change(chosen, learners - chosen)
+    if me not in wish and voters != {me} and voters - {me} <= wish:
+        return HandOver()
+    if missing:
+        return Wait()
+    return HandOver() if hands_over else None
+
+
+def should_hand_over(me: NodeId, voters: frozenset[NodeId], ledger: LedgerState) -> bool:
+    """Check whether the leader is stopping and the other running voters are not, so that none would hand it back."""
+    running = [member for node, member in ledger.active_members().items() if node in voters and node not in ledger.outs]
+    return len(running) > 1 and [member.node_id for member in running if is_stopping(member)] == [me]
+
+
+class MembershipReconciler:
+    """Reconciles one index group's membership while this node leads the group."""
+
+    def __init__(self, slot: int, group: SleepingGroup) -> None:
+        self._slot = slot
+        self._group = group
+        self._appended = (0, 0)  # term and index of the last entry that it proposed
+        self._pause_s = AGAIN_S_MIN
+        self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
+        self.again_at = ASLEEP
+
+    def look(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
+        """Take the next reconciliation step, and return whether the group may have new output.
+
+        Call this at `again_at`, and whenever the cluster state or the group's leader or voters change.
+        """
+        raft = self._group.status().raft if self._group.is_leader else None
+        if raft is None:
+            self._hand_over_at, self._hand_over_s = -inf, HAND_OVER_S
+        step = None if raft is None else self._step(raft, ledger)
+        if raft is None or step is None or (step == Wait() and self._group.is_asleep):  # a returning node wakes it
+            self.again_at, self._pause_s = ASLEEP, AGAIN_S_MIN
+            return False
+        is_taken = self._take(now, step, raft, wall_ms)
+        self._pause_s = AGAIN_S_MIN if is_taken else min(1.5 * self._pause_s, AGAIN_S_MAX)
+        self.again_at = now + self._pause_s
+        return True
+
+    def _step(self, raft: RaftStatus, ledger: LedgerState) -> Step | None:
+        me, state, configuration = self._group.mark, self._group.state, raft.configuration
+        is_changing = configuration.is_joint or raft.configuration_index > raft.applied
+        is_unapplied = raft.applied < raft.commit or (raft.term, raft.applied) < self._appended
+        if is_changing or is_unapplied or raft.transferring_to is not None:
+            return Wait()
+        if state.stores.get(me.node_id) != me.store_id:  # it has opened an epoch, and is the only voter
+            return Enrol(me.node_id, me.store_id)
+        if ((seals := seals_of(ledger)).epoch, seals.generation) > state.seals:
+            return seals
+        if seals.epoch == 1 and not ledger.members.keys() >= set(configuration.everyone()):
+            return None  # the local cluster state is behind; only a recovery can make it forget a member
+        return next_step(
+            me.node_id,
+            configuration,
+            wished_voters(self._slot, ledger, configuration.voters),
+            stores={node: member.boot.store_id for node, member in ledger.active_members().items() if member.trusted},
+            enrolled=state.stores,
+            ready=frozenset(peer.node_id for peer in raft.progress if peer.may_vote),
+            hands_over=should_hand_over(me.node_id, configuration.voters, ledger),
+        )
+
+    def _take(self, now: float, step: Step, raft: RaftStatus, wall_ms: int) -> bool:
+        group = self._group
+        match step:
+            case Enrol() | Seals():
+                proposal = Proposal(group.mark.node_id, NO_SESSION, 0, wall_ms, for_group(step))
+                if group.propose(now, {TOKEN: LEDGER.encode(proposal)}):
+                    return False
+                self._appended = raft.term, raft.last_index + 1
+                return True
+            case Change(voters=voters, learners=learners):
+                return isinstance(group.change_membership(now, voters, learners), int)
+            case HandOver():
+                return now >= self._hand_over_at and self._hand_over(now)
+            case Wait():
+                return False
+
+    def _hand_over(self, now: float) -> bool:
+        """Transfer leadership, with backoff: the target may still be fetching its file, and each try blocks writes."""
+        if not isinstance(self._group.transfer(now), str):
+            return False
+        self._hand_over_at = now + self._hand_over_s
+        self._hand_over_s = min(2 * self._hand_over_s, HAND_OVER_S_MAX)
+        return True

@@ -1,0 +1,266 @@
+"""One start of a guest, a node that is not trusted: it stores encrypted chunks, and runs apps that allow it.
+
+It has no ledger, no gossip, no keys of the mesh, and no port but the one for links and a gateway's ingress. Whoever
+takes over its machine finds ciphertext, and where the trusted members are.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import trio
+
+from consensus.ledger.boot import next_boot
+from consensus.log.disk import RealDisk
+from daemon.base.clock import wall_ms
+from daemon.cluster.fencing import beside_another, removed
+from daemon.cluster.joining import identity_of
+from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
+from daemon.cluster.shutdown import DRAIN_S, Leaving, ending_signals
+from daemon.config.addresses import own_addresses
+from daemon.config.config import Config
+from daemon.config.home import Home
+from daemon.config.listeners import UntrustedListeners, trio_listener
+from daemon.config.mesh_limits import for_handshakes, for_links
+from daemon.documents.status import Addresses
+from daemon.edge.gateway.settings import gateway_notices
+from daemon.edge.hosted.hosting import Hosting, start_notice
+from daemon.edge.sleep.idle_watch import IdleWatch
+from daemon.edge.sleep.idleness import Usage
+from daemon.edge.untrusted.local_api import UntrustedApi
+from daemon.edge.untrusted.local_apps import LocalApps
+from daemon.edge.untrusted.peers import INTRODUCE, Introduce, Introduced
+from daemon.local.events import EventLog
+from daemon.local.headroom import Headroom, disk_in_use
+from daemon.local.log import Journal
+from daemon.local.ready import Ready, say
+from daemon.local.refusals import Refusals
+from daemon.version import FEATURE_LEVEL, VERSION
+from gossip.messages import StreamAnswer, StreamProbe
+from gossip.service import STREAM_PROBE
+from mesh.errors import FreecloudError
+from mesh.http.asgi import serve_asgi
+from mesh.link.close_reason import LastWord, Reason
+from mesh.link.hello import Hello
+from mesh.loop.allocator import memory_in_use
+from mesh.loop.sleep import beat
+from mesh.names import NodeId
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.security.trust import TrustStore
+from storage.chunks.lazy_store import LazyChunkStore
+from storage.replication.untrusted_store import UntrustedStore
+
+if TYPE_CHECKING:
+    from daemon.edge.gateway.untrusted import UntrustedGateway
+
+NOTICE = "this node is untrusted: it stores only encrypted chunks of files, and runs only apps that allow it"
+
+SPONSORS = 2
+"""Trusted members that it keeps a link to, so that they know whether it is there; others come when they need it."""
+
+LOOK_EVERY_S = 2.0
+
+NO_STORE = b"\0" * 16
+"""It has no log whose memory could be told from another's."""
+
+
+class UntrustedNode:
+    """The parts of one start.
+
+    Args:
+        known: Its mesh, as the start before or its welcome left it.
+    """
+
+    def __init__(
+        self, config: Config, home: Home, listeners: UntrustedListeners, ready: Ready, known: MeshFile
+    ) -> None:
+        self._config = config
+        self._home = home
+        self._listeners = listeners
+        self._ready = ready
+        self._known = known
+        self._told_at = (0, 0)  # epoch and entry of what it was told last
+        self._saving = trio.Lock()
+        self._rng = random.Random()
+        self._stop = trio.Event()
+        self._failure: FreecloudError | None = None
+        self._boot = next_boot(RealDisk(home.root), NO_STORE, os.urandom)
+        self._addresses = own_addresses(config, listeners.address)
+        self.identity = identity_of(home, config.passphrase)
+        self._trust = TrustStore()
+        self._events = EventLog(wall_ms)
+        self._headroom = Headroom(
+            config.limits, memory=memory_in_use, disk=lambda: disk_in_use(home), note=self._events.add
+        )
+        server = RpcServer()
+        server.register(STREAM_PROBE, self._answer_probe)
+        server.register(INTRODUCE, self._take_members)
+        self._hosting = Hosting(home, server) if config.hosted else None
+        self._shelf = LazyChunkStore(home.chunks)
+        self._store = UntrustedStore(self._shelf, server, self._headroom.check_copy)
+        self._peers = Peers(
+            self.identity,
+            self._trust,
+            server,
+            self._hello,
+            rng=self._rng,
+            on_last_word=self._take_last_word,
+            config=for_links(config.limits),
+            handshakes=for_handshakes(config.limits),
+            dial_private=not config.hosted,
+        )
+        self._refusals = Refusals(self._events.add)
+        self._refusals.ask_links(self._peers, server)
+        self._apps = LocalApps(config, home, self.identity, self._peers, server, known.name, self._events.add)
+        self._gateway: UntrustedGateway | None = None
+        hosting = self._hosting
+        self._idle = IdleWatch(self._peers, server, self._usage, lambda: hosting.is_replaced) if hosting else None
+        self._leaving = Leaving.FOR_GOOD
+        self._let_in(known)
+
+    async def run(self) -> None:
+        """Hold chunks until told to stop.
+
+        Raises:
+            FreecloudError: Why it had to.
+        """
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_signals)
+            nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
+            nursery.start_soon(self._store.run)
+            await nursery.start(self._apps.run)
+            await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
+            nursery.start_soon(self._keep_links)
+            nursery.start_soon(self._refusals.watch)
+            api = UntrustedApi(
+                self.identity.node_id,
+                self._known,
+                self._addresses[0],
+                self._shelf,
+                self._headroom,
+                self._refusals,
+                self._apps,
+                linked=lambda: len(self._peers.linked()),
+                stop=self._stop.set,
+                is_hosted=self._config.hosted,
+            )
+            gateway = self._gateway = await self._start_gateway(nursery, api.addresses)
+            await nursery.start(serve_asgi, api, [trio_listener(self._listeners.unix)])
+            notices = [*self._listeners.notices, *self._apps.warnings(), NOTICE]
+            if self._hosting:
+                notices[-1] = start_notice(self._known.name)
+            notices += gateway_notices(self._config, api.addresses)
+            self._ready.tell(self.identity.node_id, api.addresses, notices)
+            if self._idle is not None:
+                nursery.start_soon(self._idle.run)
+            await self._stop.wait()
+            await self._apps.leave(self._leaving if self._failure is None else Leaving.FENCED)
+            if gateway is not None:
+                await gateway.drain()
+            else:
+                await self._apps.local.drain_tunnels(trio.current_time() + DRAIN_S)
+            nursery.cancel_scope.cancel()
+        if self._failure is not None:
+            raise self._failure
+
+    async def _start_gateway(self, nursery: trio.Nursery, addresses: Addresses) -> UntrustedGateway | None:
+        """Serve the ingress port if this node has a public URL, and add that port to `addresses`."""
+        if self._listeners.ingress is None:
+            return None
+        from daemon.edge.gateway.untrusted import UntrustedGateway
+
+        addresses["ingress"] = self._listeners.ingress_address
+        gateway = UntrustedGateway(
+            self._config, addresses, self._peers, self._apps, self._headroom, self._refusals, self._may_sleep
+        )
+        await nursery.start(gateway.run, self._listeners.ingress)
+        return gateway
+
+    def _may_sleep(self) -> bool:
+        return self._idle is not None and self._idle.may_sleep
+
+    def _usage(self) -> Usage:
+        visits, has_visitor = self._gateway.visits() if self._gateway else (0, False)
+        local, relay = self._apps.local, self._peers.relay
+        return Usage(
+            visits=visits + local.tunnels,
+            has_visitor=has_visitor or local.tunnels_open > 0,
+            has_task=self._apps.has_task(),
+            is_relaying=relay.carried > 0,
+            orders=self._apps.orders_digest,
+            relays_missed=relay.missed,
+            is_linked=bool(self._peers.linked()),
+        )
+
+    # --- links ------------------------------------------------------------------------------------------------
+
+    def _hello(self) -> Hello:
+        return Hello(
+            mesh_id=self._known.mesh_id,
+            node_id=self.identity.node_id,
+            epoch=self._known.epoch,
+            ledger_index=0,
+            store_id=self._boot.store_id,
+            boot_counter=self._boot.counter,
+            boot_nonce=self._boot.nonce,
+            program_version=VERSION,
+            feature_level=FEATURE_LEVEL,
+            addresses=self._addresses,
+        )
+
+    def _let_in(self, known: MeshFile) -> None:
+        """Links are for these trusted members, and for nobody else."""
+        trusted = {member.node_id: member for member in known.members if member.trusted}
+        self._known = known
+        self._trust.update(trusted_peers(trusted, frozenset()))
+        self._peers.trust_changed()
+        for member in trusted.values():
+            addresses = self._hosting.to_dial(member.addresses) if self._hosting else member.addresses
+            self._peers.set_addresses(member.node_id, addresses)
+
+    async def _keep_links(self) -> None:
+        """To some of the trusted members; one that is gone is replaced by another."""
+        while True:
+            others = [node_id for node_id in self._trust.members() if node_id not in self._peers.linked()]
+            missing = SPONSORS - len(self._peers.linked())
+            for node_id in self._rng.sample(others, max(0, min(missing, len(others)))):
+                self._peers.reach(node_id)
+            await beat(LOOK_EVERY_S)
+
+    # --- what trusted members say -----------------------------------------------------------------------------
+
+    async def _answer_probe(self, caller: Caller, probe: StreamProbe) -> StreamAnswer:
+        return StreamAnswer(probe.sequence, 0)
+
+    async def _take_members(self, caller: Caller, told: Introduce) -> Introduced:
+        """Whom to let in from now on, unless somebody has told what is newer."""
+        async with self._saving:
+            if (told.epoch, told.index) > self._told_at and told.members:
+                me = next(member for member in self._known.members if not member.trusted)
+                known = replace(self._known, epoch=told.epoch, members=(me, *told.members))
+                if known != self._known:
+                    self._refusals.newcomer()
+                    await trio.to_thread.run_sync(save_mesh_file, self._home.mesh, known)
+                self._told_at = told.epoch, told.index
+                self._let_in(known)
+        return Introduced(*self._told_at)
+
+    def _take_last_word(self, node_id: NodeId, word: LastWord) -> None:
+        """Trusted members do not lie: one of them is enough."""
+        if self._hosting and word.reason is not Reason.REMOVED:
+            self._hosting.note_replaced()
+            self._let_in(self._known)
+        elif self._trust.get(node_id) is not None:
+            self._failure = removed() if word.reason is Reason.REMOVED else beside_another("a trusted node")
+            self._stop.set()
+
+    async def _watch_signals(self) -> None:
+        with trio.open_signal_receiver(*ending_signals()) as signals:
+            async for _ in signals:
+                self._leaving = Leaving.FOR_A_MOMENT
+                say("stopping")
+                self._stop.set()

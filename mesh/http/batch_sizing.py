@@ -1,0 +1,48 @@
+"""Adaptive sizing of the batch of connections that the reactor serves before it yields to the node's other tasks.
+
+Large batches are efficient, because their responses are written together. But an RPC from another node waits for the
+current batch, and an API request costs four times as much as a proxied one. So a batch is sized to fit a time budget.
+"""
+
+from __future__ import annotations
+
+ROW_S = 0.0007
+LENGTH_MIN, LENGTH_MAX = 4, 24
+
+OTHERS_TURNS = 3
+"""Event-loop iterations left to other tasks after a full batch of connections.
+
+An RPC needs several iterations, and would otherwise wait for one batch in each.
+"""
+
+
+class BatchSizer:
+    """Adapts the reactor's batch size. The reactor may serve `length` connections whenever `others_turns` is 0.
+
+    Args:
+        row_s: The time budget for one batch.
+    """
+
+    def __init__(self, row_s: float = ROW_S) -> None:
+        self._row_s = row_s
+        self.length = LENGTH_MAX
+        self.others_turns = 0
+        self._began = self._ended = 0.0
+
+    def note_full(self, began: float) -> None:
+        """Record that the batch started at `began` was full, and reserve the next loop iterations for other tasks."""
+        self._began = began
+        self.others_turns = OTHERS_TURNS
+
+    def pass_turn(self, now: float) -> None:
+        """Count an event-loop iteration left to other tasks, and adjust the batch size after the last one.
+
+        The first call marks the end of the batch, because the tasks that it woke have run by then.
+        """
+        if self.others_turns == OTHERS_TURNS:
+            self._ended = now
+        self.others_turns -= 1
+        if not self.others_turns:
+            # If the other tasks are slow, a batch may take as long as they do, so that they cannot starve it.
+            fits = self._ended - self._began <= max(self._row_s, now - self._ended)
+            self.length = min(LENGTH_MAX, self.length + 1) if fits else max(LENGTH_MIN, self.length - 1)

@@ -1,0 +1,1 @@
+"""Turn a transaction's changes into Raft entries and propose them."""

@@ -1,0 +1,1 @@
+"""Row and table locks, deadlock detection, and restarts after concurrent writes."""

@@ -1,0 +1,1 @@
+"""Execute short reads, writes and commits without yielding to the event loop."""

@@ -1,0 +1,278 @@
+"""The fast path of transactions: short reads, writes and commits that never yield to the event loop.
+
+Each method is an attempt. If it would wait or take long, it has no effect and the statement takes the general path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import groupby
+from operator import itemgetter
+
+import apsw
+import trio
+
+from mesh.errors import FreecloudError
+from query.catalog.catalog import Catalog
+from query.context.settings import StatementContext
+from query.emit.changes import EmittedChange
+from query.errors import SqlError
+from query.execution.commit.chunks import in_one
+from query.execution.commit.large_rows import are_light
+from query.execution.commit.preparation import tables_read
+from query.execution.commit.proposal import COMMIT_S
+from query.execution.concurrency.locked_rows import RowLockConflict
+from query.execution.concurrency.locks import KEY_SHARE, UPDATE, BlockedRequest, Keys
+from query.execution.concurrency.lost_locks import reliance
+from query.execution.concurrency.table_locks import WRITING
+from query.execution.fast_path.inlined_rows import Changed as Own
+from query.execution.fast_path.short_reads import ShortRead
+from query.execution.fast_path.small_changes import SmallChange
+from query.execution.sequence.cache import NoValueLeft
+from query.execution.transaction import Transaction
+from query.execution.transfer import MovedRow, Terms
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.writing.deferred_references import DeferredReferences
+from query.execution.writing.executor import Changed
+from query.execution.writing.row_evaluator import Outcome
+from query.prepared import Row
+from query.shards.writing.involvement import involved_tables
+from query.store.entries import CATALOG, SQL, Commit, RelyingCommit
+from query.types import Value
+
+SMALL_BYTES = 64 * 1024
+"""The largest encoded size of the rows that the fast path commits."""
+
+
+class FastPathTransaction(Transaction):
+    """A transaction with synchronous fast-path methods, which may be called after `begin_statement`."""
+
+    __slots__ = ()
+
+    def change_now(self, written: EmittedChange, inputs: Sequence[Value]) -> Outcome | None:
+        """Try to execute a write synchronously. Return None if it is slow, blocked or fails; then use `change`."""
+        tools, version = self.tools, self.tools.overlay.version
+        if tools.locks.tables or written.firing is not None:
+            return None
+        settling = self.settling()
+        self.locked.begin_statement()
+        with suppress(SqlError, RowLockConflict, NoValueLeft, apsw.Error):  # the general path will meet the same error
+            found = tools.runner.run_now(partial(self._checked, lambda each: each.change(written, inputs), settling))
+            self.check_plan(is_strict=True)
+            if self.keep_locked() and self._are_free(found, settling.keys) and tools.access.is_newest():
+                return found[-1].outcome
+        self._again(version)
+        return None
+
+    def own_few(self, change: SmallChange, *, is_last: bool = False) -> Sequence[Own] | None:
+        """Return the uncommitted rows that a fast-path write must see, or None if it cannot use `change_few`."""
+        tools = self.tools
+        if tools.locks.tables or self.locked:
+            keeper = tools.locks.keeper if is_last and change.scope else None
+            return () if keeper is not None and keeper.permits.use(self.holder, change.scope) else None
+        if change.concerns_others and not (is_last and change.is_plain and not tools.locks.have_keys):
+            return None
+        if change.parents and not tools.locks.let_refer(self.holder, change.parents):
+            return None
+        return tools.overlay.few_of(change.read.tables)
+
+    def change_few(
+        self,
+        change: SmallChange,
+        inputs: Sequence[Value],
+        own: Sequence[Own],
+        moment: Callable[[], StatementContext],
+        *,
+        is_last: bool = False,
+    ) -> int | BlockedRequest | None:
+        """Try a small write on the shared fast-path connection.
+
+        Args:
+            is_last: The transaction commits next. If the write reads no table, its entry names the catalog version, so
+                the catalog need not be checked here.
+
+        Returns:
+            The row count, a blocked lock request, or None if the general path is needed.
+        """
+        tools, read = self.tools, change.read
+        try:
+            found = tools.short_reads.rows(read, inputs, own, moment if read.written.functions else None)
+            is_known = found is not None and (is_last or tools.short_reads.knows_catalog(read))
+            rows = change.rows(found, tools.overlay.new_row) if found is not None and is_known else None
+        except (SqlError, NoValueLeft):
+            rows = None
+        if rows is None:
+            self._again(tools.overlay.version)
+            return None
+        if rows:
+            table = change.table
+            numbers = {row.number for row in rows if row.number > 0}
+            if numbers:
+                other = tools.locks.take(self.holder, {table.oid: numbers}, change.strength)
+                if other is not None:
+                    self._again(tools.overlay.version)
+                    return BlockedRequest(table.oid, numbers, change.strength)
+                if (
+                    change.freed_key
+                    and not is_last
+                    and not self._are_free((), {UPDATE: {change.freed_key: {min(numbers)}}})
+                ):
+                    self._again(tools.overlay.version)
+                    return None
+            tools.overlay.write(table, table, rows, change.touched)
+        for sequence, _, _ in self.taken:
+            tools.sequences.look_ahead(sequence, self.stored)
+        return len(rows)
+
+    def _are_free(self, changes: Sequence[Changed], keys: Keys) -> bool:
+        """Try to lock the changed rows and key values without waiting, and return whether that succeeded."""
+        locks, holder = self.tools.locks, self.holder
+        if any(locks.take_table(holder, parent, WRITING) for parent in self.locked.parents):
+            return False
+        for each in changes:
+            rows = {each.table.oid: each.numbers}
+            if each.numbers and locks.take(holder, rows, each.strength) is not None:
+                return False
+        if KEY_SHARE in keys:
+            self.locked.rely(self.tools.connection.sqlite)
+        return not keys or locks.take_keys(holder, keys, is_last=False) is None
+
+    def commit_soon(self, tell: Callable[[str | FreecloudError], None], *, is_newest: bool = True) -> bool | None:
+        """Propose the commit without waiting. `tell` gets the outcome, after which the caller must call `end`.
+
+        Args:
+            is_newest: The catalog is known to be current. Otherwise the entry names its version, and is rejected if
+                that is outdated.
+
+        Returns:
+            True if it was proposed, False if nothing has changed, and None if the general path is needed.
+        """
+        overlay = self.tools.overlay
+        if self._objects or self.has_snapshot or self.holder.has_lapsed or not overlay.has_few_rows:
+            return None
+        if self.registration.since is not None or self.holder.session:  # see `query.session.services.advisory.fence`
+            return None
+        if self.timing.referring and not self._takes_parents():
+            return None
+        changes = overlay.changes(self.catalog)
+        if changes and self.locked:
+            if self.locked.shared:
+                return None
+            changes += self.locked.unchanged(changes, self.catalog)
+        tables = in_one(changes, SMALL_BYTES)
+        if not tables:
+            return None if tables is None else False
+        if not are_light(self.tools.short_reads, self.stored, changes):
+            return None
+        reads = tables_read(self._reads if is_newest else {**self._reads, CATALOG: self.stored.version})
+        on = reliance(self, changes)
+        entry = SQL.encode(Commit((), tables, reads) if on is None else RelyingCommit((), tables, reads, reliance=on))
+        deadline = trio.current_time() + COMMIT_S
+        is_proposed = self.tools.access.propose_soon(entry, deadline=deadline, tell=tell, is_blind=not is_newest)
+        return True if is_proposed else None
+
+    def _takes_parents(self) -> bool:
+        """Try to lock the rows that deferred foreign keys reference, without waiting; return whether that succeeded.
+
+        One lookup suffices, because a transaction that changes such a row meanwhile still holds its lock.
+        """
+        locks = self.tools.locks
+        if locks.keeper is None:
+            with suppress(SqlError, apsw.Error):  # `commit` will meet the same error
+                return (
+                    locks.take(self.holder, self.tools.runner.run_now(DeferredReferences(self).find), KEY_SHARE) is None
+                )
+        return False
+
+    def waits_for(self, taken: BlockedRequest, go_on: Callable[[], None]) -> bool:
+        """Schedule `go_on` for when the transaction that has locked these rows releases them.
+
+        Return False if the rows are free, or if waiting would deadlock.
+        """
+        locks, holder = self.tools.locks, self.holder
+        holder.waits_for = None
+        other = locks.who_has(holder, taken)
+        return other is not None and locks.call_when_ended(holder, other, go_on)
+
+    def waits_no_more(self) -> None:
+        """Leave the wait-for graph after a cancel. The scheduled callback still runs, and must do nothing."""
+        self.holder.waits_for = None
+
+    def settle(self, *, is_committed: bool) -> None:
+        """End the transaction once the outcome of its proposed commit is known."""
+        self.holder.has_committed = is_committed
+        self.end()
+
+    def rows_now(self, read: ShortRead, inputs: Sequence[Value]) -> Sequence[Row] | None:
+        """Try to run a query synchronously, seeing uncommitted changes. Return None if it is slow or fails."""
+        tools, written = self.tools, read.written
+        own = tools.overlay.few_of(read.tables)
+        if own is not None and (found := tools.short_reads.rows(read, inputs, own)) is not None:
+            return found
+        if not tools.access.is_newest():
+            return None
+        with suppress(SqlError, apsw.Error):  # the general path will meet the same error
+            found = tools.runner.run_now(lambda: list(tools.connection.run(written, inputs)))
+            self.check_plan(is_strict=True)
+            return found if tools.access.is_newest() else None
+        return None
+
+    # --- transfer between processes -----------------------------------------------------------------------------
+
+    @property
+    def can_move(self) -> bool:
+        """Whether the transaction can move to the worker: it changed only unsharded rows and is not inside a COPY."""
+        if self.registration.since is not None:
+            involved = involved_tables(self.catalog)
+            if any(map(self.tools.overlay.has_written, involved)) or not involved.isdisjoint(self.locked.tables):
+                return False
+        return not self._objects and self.timing.ahead is None and self.tools.overlay.has_only_rows
+
+    @property
+    def reads(self) -> dict[int, int]:
+        """The tables that must be unchanged at commit; see `lock`.
+
+        The client's session records all of them, even while the worker holds the rows.
+        """
+        return self._reads
+
+    async def hand_over(self, version: int) -> tuple[Iterable[MovedRow], Terms]:
+        """Export the rows written after `version`, and the state that another process needs to continue.
+
+        Raises:
+            SqlError: 57014 if cancelled.
+        """
+        overlay, timing = self.tools.overlay, self.timing
+        find = partial(overlay.rows_behind, version)
+        rows = await self.tools.runner.run_between(find, is_long=not overlay.has_few_rows)
+        entries = tuple((table.oid, self.stored.entry_of(table.oid)) for table in overlay.tables)
+        locked, free = self.locked.packed(), tuple(timing.found_free)
+        return rows, Terms(overlay.extent, entries, self.has_snapshot, locked, timing.said, free, timing.packed())
+
+    async def take_over(self, version: int, rows: Iterable[MovedRow], terms: Terms, newest: Catalog) -> None:
+        """Import the rows and state that `hand_over` exported in another process. Safe to retry after a failure.
+
+        Raises:
+            SqlError: 40001 if a written table has been altered since; 57014 if cancelled.
+        """
+        self.know(newest)
+        overlay, entries = self.tools.overlay, dict(terms.entries)
+
+        def write() -> None:
+            overlay.undo(version)
+            for (oid, made), alike in groupby(rows, itemgetter(0, 1)):
+                if self.stored.entry_of(oid) != entries[oid]:
+                    raise SqlError("40001", "could not serialize access due to concurrent update")
+                overlay.write_as(made, self.stored.table(oid), [ChangedRow(*row[2:]) for row in alike])
+
+        try:
+            await self.tools.runner.run_between(write, is_long=True)
+        finally:
+            overlay.reach(terms.extent)
+        self.locked.take_over(terms.locked)
+        for oid, deferred in terms.deferred:
+            self.timing.set([oid] if oid else None, deferred=deferred)
+        self.timing.found_free = set(terms.found_free)
+        self.timing.take_over(terms.put_off)

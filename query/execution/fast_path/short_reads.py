@@ -1,0 +1,271 @@
+"""The fast path for queries that take microseconds, which run directly on the event loop.
+
+All sessions of a process share one connection with a large page cache, so each page is read and decrypted only once.
+That connection sees no uncommitted changes or temporary objects.
+
+A query qualifies if every opcode of its SQLite program is quick for any data, which excludes sorts and most functions.
+A query that exceeds the time limit anyway is not tried here again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import TYPE_CHECKING
+
+import apsw
+from trio.lowlevel import in_trio_run
+
+from mesh.dataclass import dataclass
+from query.access import Access
+from query.catalog.catalog import Catalog
+from query.catalog.catalog_reader import CatalogReader
+from query.context.settings import StatementContext
+from query.emit.queries import EmittedQuery
+from query.execution.connection import Connection
+from query.execution.fast_path.inlined_rows import Changed, with_own
+from query.prepared import Row
+from query.shards.writing.rechecks import stamp_query
+from query.types import Value
+
+if TYPE_CHECKING:
+    from query.execution.planning.plans import PlanEnvironment
+
+ENDS_WITHIN_S = 0.001
+"""The CPU time limit of a fast-path query, which blocks other sessions. A typical one needs a hundredth of this."""
+
+STEPS = 1000
+"""SQLite instructions between two checks of the clock: about 50 µs."""
+
+NOT_SEEN = 0.0
+
+ROWS_MAX = 200
+CACHE_BYTES = 32 * 1024 * 1024
+KNOWN_MAX = 1000
+
+SHORT_STEPS = """
+    Init Goto Gosub Return Transaction Halt Noop Explain Trace ReleaseReg CollSeq Once BeginSubrtn OpenRead ReopenIdx
+    Close TableLock Integer Int64 Real String8 String Null Blob Variable Move Copy SCopy IntCopy ResultRow Column Rowid
+    IdxRowid Affinity RealAffinity MustBeInt Cast Eq Ne Lt Le Gt Ge ElseEq Compare Jump Permutation And Or Not BitAnd
+    BitOr BitNot ShiftLeft ShiftRight Add Subtract Multiply Divide Remainder AddImm IsTrue If IfNot IsNull NotNull
+    IsType ZeroOrNull IfPos IfNotZero DecrJumpZero OffsetLimit SeekLT SeekLE SeekGE SeekGT SeekHit SeekScan SeekRowid
+    IfNotOpen IfNoHope NoConflict NotFound Found NotExists Last Rewind Next Prev DeferredSeek FinishSeek IdxLE IdxGT
+    IdxLT IdxGE NullRow OpenEphemeral MakeRecord NewRowid Insert
+    Concat
+"""
+"""The SQLite opcodes that the fast path allows. Source: sqlite.org/opcode.html."""
+
+_SHORT = frozenset(SHORT_STEPS.split())
+
+
+LIGHT = frozenset(("pg_unscaled", "pg_text_of"))
+"""The functions that decode stored numerics, which take a few microseconds each."""
+
+QUICK = LIGHT | frozenset(
+    (
+        *(f"pg_int{kinds}{does}" for kinds in ("2", "4", "8", "24", "42", "48", "84") for does in ("pl", "mi", "mul")),
+        *("pg_i4toi2", "pg_int82", "pg_int84", "pg_gen_random_uuid", "pg_current_user"),
+        *("pg_nextval_oid", "pg_nextval_identity"),
+        *("pg_now", "pg_timestamptz_timestamp", "pg_timestamptz_date"),
+        *("pg_varchar", "pg_bpchar", "pg_bpchar_storable", "pg_numeric", "pg_scaled", "pg_key_of"),
+    )
+)
+"""The functions that the fast path allows: `LIGHT`, and cheap ones that are common in writes.
+
+Their text arguments are short, because they arrived in one packet.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ShortRead:
+    """A fast-path query, with the catalog and session settings for which its plan is valid."""
+
+    written: EmittedQuery
+    stored: Catalog
+    place: PlanEnvironment
+    tables: frozenset[int]  # the tables that it reads
+
+
+class ShortReads:
+    """Runs fast-path queries and internal lookups on the latest committed state, for all sessions of a process.
+
+    Threads may call `stamp` and `row_with`; the other methods are for the event loop.
+
+    Args:
+        access: The interface to the node.
+        catalogs: The process's catalog reader.
+    """
+
+    def __init__(self, access: Access, catalogs: CatalogReader) -> None:
+        self._access = access
+        self._catalogs = catalogs
+        self._connection: Connection | None = None
+        self._sqlite: apsw.Connection | None = None  # that of `_connection`
+        self._aside: list[Connection] = []  # idle connections for threads
+        self._known: OrderedDict[str, bool] = OrderedDict()  # whether a query qualifies, by its SQLite text
+        self._looked_at = -1  # SQLite's data version when the catalog was last found current
+        self._ends = NOT_SEEN  # the running query's deadline, in CPU time
+
+    def is_short(self, written: EmittedQuery) -> bool:
+        """Return whether a query qualifies for the fast path."""
+        known = self._known.get(written.text)
+        if known is None:
+            self._ends = inf  # SQLite may have to load the whole schema first
+            connection = self._connected()
+            connection.provide(written.functions, written.system)
+            try:
+                steps = connection.sqlite.execute(f"EXPLAIN {written.text}", (None,) * written.inputs)
+                known = all(map(_is_short, steps))
+            except (apsw.SQLError, UnicodeDecodeError):
+                known = False  # it uses a session's private tables, or a blob constant that is not UTF-8
+            self._note(written.text, is_short=known)
+        return known
+
+    def _note(self, text: str, *, is_short: bool) -> None:
+        self._known[text] = is_short
+        if len(self._known) > KNOWN_MAX:
+            self._known.popitem(last=False)
+
+    def rows(
+        self,
+        read: ShortRead,
+        inputs: Sequence[Value],
+        own: Sequence[Changed] = (),
+        moment: Callable[[], StatementContext] | None = None,
+    ) -> Sequence[Row] | None:
+        """Run a query as a linearizable read. Return None if it needs the general path.
+
+        Args:
+            read: A query planned for the newest known catalog. If it reads no tables, the caller must check that the
+                catalog is current.
+            inputs: The parameter values.
+            own: The transaction's uncommitted changes to the query's tables.
+            moment: Builds the statement context for functions that need it.
+
+        Raises:
+            SqlError, NoValueLeft: From SQL functions.
+        """
+        written, sqlite, connection = read.written, self._sqlite, self._connection
+        if sqlite is None or connection is None or (read.tables and not self._access.is_newest()):
+            return None
+        text, inputs = written.text, inputs[: written.inputs]
+        if own:
+            told = with_own(text, written.inputs, own)
+            if told is None or self._known.get(told[0]) is False:
+                return None
+            text, inputs = told[0], (*inputs, *told[1])
+        if moment is not None:
+            connection.begin(moment)
+        self._ends = NOT_SEEN
+        try:
+            found = sqlite.execute(text, inputs).fetchall()
+        except apsw.Error:  # usually the time limit; the general path will report any other error
+            self._note(text, is_short=False)
+            return None
+        if len(found) > ROWS_MAX:
+            return None
+        # The catalog may have changed, and the read lease may have expired if this process was paused.
+        is_known = sqlite.data_version("store") == self._looked_at or self._look_at(sqlite, read.stored)
+        return found if is_known and (not read.tables or self._access.is_newest()) else None
+
+    def knows_catalog(self, read: ShortRead) -> bool:
+        """Return whether the catalog of a query that just ran is still this node's current one.
+
+        A query without tables needs an explicit check, because SQLite notices changes only when it reads the file.
+        """
+        return bool(read.tables) or (self._sqlite is not None and self._look_at(self._sqlite, read.stored))
+
+    @property
+    def known_catalog(self) -> Catalog | None:
+        """The newest catalog that any session has read. Safe to use from threads."""
+        return self._catalogs.newest
+
+    def newest_catalog(self) -> Catalog:
+        """Read this node's latest committed catalog, regardless of any session's snapshot."""
+        self._ends = inf
+        return self._catalogs.read(self._connected().sqlite)
+
+    def stamp(self, table: int, row: int, known: int = 0) -> int | None:
+        """Return a row's latest committed version stamp, or None if the row or its table is gone.
+
+        Args:
+            known: The stamp that the transaction read. It is returned for an unchanged row stored only in shards.
+        """
+        return self._number(stamp_query(self._catalogs.newest, table), (row, known))
+
+    def has_lost_key(self, table: int, row: int, stamp: int, match: str, key: Sequence[Value]) -> bool:
+        """Return whether a row that had this key and stamp has changed, and no row has the key now."""
+        return self.stamp(table, row, stamp) != stamp and self.row_with(table, match, key) is None
+
+    def row_with(self, table: int, match: str, key: Sequence[Value]) -> int | None:
+        """Return the id of a committed row that now satisfies the SQL condition `match`, or None.
+
+        For a sharded table only buffered rows count. They include all that changed after the transaction began.
+        """
+        return self._number(f"SELECT _id FROM t{table} WHERE {match}", key)
+
+    def numbers(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
+        """Run a short internal query on the latest state. Return no rows if its table was dropped or altered."""
+        self._ends = inf
+        try:
+            return list(self._connected().sqlite.execute(text, inputs))
+        except apsw.SQLError:
+            return ()
+
+    def _number(self, text: str, inputs: Sequence[Value]) -> int | None:
+        found = (self.numbers if in_trio_run() else self._numbers_aside)(f"{text} LIMIT 1", inputs)
+        return int(found[0][0]) if found and found[0][0] is not None else None
+
+    def _numbers_aside(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
+        """Run an internal query from a thread, on a pooled connection.
+
+        On the event loop's connection it would block other queries, or pin them to its snapshot.
+        """
+        try:
+            connection = self._aside.pop()
+        except IndexError:
+            connection = Connection(self._access.connect())
+        try:
+            found = list(connection.sqlite.execute(text, inputs))
+        except apsw.SQLError:
+            found = []
+        self._aside.append(connection)
+        return found
+
+    def _look_at(self, sqlite: apsw.Connection, stored: Catalog) -> bool:
+        """Return whether `stored` is still the database's catalog, and remember the data version if so."""
+        self._ends = inf
+        is_same = self._catalogs.read(sqlite) is stored
+        self._looked_at = sqlite.data_version("store") if is_same else -1
+        return is_same
+
+    def _connected(self) -> Connection:
+        if self._connection is None:
+            self._sqlite = self._access.connect()
+            self._sqlite.pragma("cache_size", -(CACHE_BYTES // 1024), schema="store")
+            self._sqlite.pragma("temp_store", "memory")  # the time limit keeps it small
+            self._sqlite.set_progress_handler(self._is_over, STEPS)
+            self._connection = Connection(self._sqlite)
+        return self._connection
+
+    def _is_over(self) -> bool:
+        """Return whether SQLite should abort the running query; this is the progress handler.
+
+        The clock starts at the first call, which may come after one instruction, because SQLite counts across
+        executions. The limit is in CPU time, so that a query descheduled on a busy machine is not marked as slow for
+        all later clients.
+        """
+        now = time.thread_time()
+        if self._ends == NOT_SEEN:
+            self._ends = now + ENDS_WITHIN_S
+            return False
+        return now > self._ends
+
+
+def _is_short(step: Sequence[Value]) -> bool:
+    """Return whether the fast path allows this EXPLAIN instruction. A function appears as `name(argument count)`."""
+    if step[1] in ("Function", "PureFunc"):  # `rtrim`: a parameter that is compared with a char(n)
+        return step[5] == "rtrim(1)" or str(step[5]).partition("(")[0] in QUICK
+    return step[1] in _SHORT

@@ -1,0 +1,1 @@
+"""Plan statements, cache the plans, and detect when DDL invalidates them."""

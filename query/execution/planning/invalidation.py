@@ -1,0 +1,51 @@
+"""Decides whether DDL that was committed while a statement ran forces the statement to restart.
+
+A statement that was planned with the catalog that was current when it began counts as earlier than such DDL. So only
+changes to the objects that it reads or writes matter, and not new names that it would have found instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import EnumType, Index, Schema, Table, Trigger
+from query.catalog.privileges import Need
+from query.execution.planning.plans import Plan
+
+
+def is_outdated(plan: Plan, before: Catalog, newest: Catalog, *, was_current: bool) -> bool:
+    """Return whether a query has to restart. Any DDL counts unless its catalog was current when it began."""
+    return is_affected(plan.privileges, before, newest) if was_current else not newest.plans_as(before)
+
+
+def is_affected(needs: Iterable[Need], before: Catalog, newest: Catalog) -> bool:
+    """Return whether the changes between two catalogs concern a statement that needs these privileges."""
+    changed = [oid for oid in before.objects.keys() | newest.objects.keys() if _differs(oid, before, newest)]
+    if not changed:
+        return False
+    used = _with_references({need[0] for need in needs}, before, newest)
+    for oid in changed:
+        if isinstance(before.find(oid), EnumType):  # rows may have labels that the plan does not know
+            return True
+        for found in (before.find(oid), newest.find(oid)):
+            if (found.table if isinstance(found, Index | Trigger) else oid) in used and not isinstance(found, Schema):
+                return True
+    return False
+
+
+def _differs(oid: int, before: Catalog, newest: Catalog) -> bool:
+    """Ignore `setval`, which gives a sequence a new entry and the same definition."""
+    if before.entry_of(oid) == newest.entry_of(oid):
+        return False
+    return isinstance(found := before.find(oid), Table) or found != newest.find(oid)
+
+
+def _with_references(relations: set[int], *catalogs: Catalog) -> set[int]:
+    """Add the tables that cascades can reach, and those to which any of them refers."""
+    tables = [found for catalog in catalogs for _, found in catalog.objects.values() if isinstance(found, Table)]
+    references = {(table.oid, key.target) for table in tables for key in table.foreign_keys}
+    reached = set(relations)
+    while children := {child for child, parent in references if parent in reached} - reached:
+        reached |= children
+    return reached | {parent for child, parent in references if child in reached}

@@ -1,0 +1,1 @@
+"""Produce query results from SQLite: portals, virtual tables and error translation."""

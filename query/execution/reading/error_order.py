@@ -1,0 +1,128 @@
+"""Error-order emulation: make a query on small tables fail with the error that PostgreSQL would hit first."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from functools import cached_property, partial
+from itertools import chain, islice
+
+import apsw
+
+from query.bind.context import Context
+from query.bound.bound import BoundQuery
+from query.catalog.catalog import Catalog
+from query.context import interrupts
+from query.emit.queries import EmittedQuery, Emitter, write_query
+from query.errors import SqlError
+from query.execution.connection import Connection, Row
+from query.execution.reading.portals import FIRST_ROWS
+from query.execution.reading.sqlite_errors import REFUSALS
+from query.retrace.emulation import OF_A_VALUE, ROWS_MAX, doubts_of, lenient, retrace, tables_of, with_values
+from query.retrace.values import Values
+from query.types import Value
+
+
+class ErrorOrderEmulation:
+    """Runs one query so that, on small tables, it raises the same error as in PostgreSQL.
+
+    Args:
+        written: The query's SQLite translation.
+        context: Creates a context like the one in which the query was bound.
+    """
+
+    def __init__(
+        self, query: BoundQuery, written: EmittedQuery, catalog: Catalog, context: Callable[[Catalog], Context]
+    ) -> None:
+        self._query, self._written, self._context = query, written, context
+        doubts = doubts_of(query, catalog)
+        self._doubts = [write_query(Emitter(catalog), each) for each in doubts] if doubts and self._tables else []
+
+    @cached_property
+    def _tables(self) -> set[int]:
+        return tables_of(self._query)
+
+    def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
+        """Yield the query's rows. The first ones are buffered, because an error may restart the query."""
+        # Check now, not after the last row: a cursor may fetch that when the tables have changed.
+        passed_over = self._passed_over(connection, catalog, inputs) if self._doubts else None
+        first: list[Row] = []
+        try:
+            # A traceback may keep this frame, and an open cursor in it would keep the session at an old state.
+            with closing(connection.run(self._written, inputs)) as rows:
+                first.extend(islice(rows, FIRST_ROWS))
+                yield from first
+                yield from rows
+        except SqlError as error:
+            is_unseen = len(first) < FIRST_ROWS
+            try:
+                if passed_over is not None and error.sqlstate.startswith(OF_A_VALUE):
+                    raise passed_over from None
+                again = self._instead_of(error, connection, catalog, inputs, may_begin=is_unseen)
+            except SqlError:
+                yield from first if is_unseen else ()
+                raise
+            yield from again
+        if passed_over is not None:
+            raise passed_over
+
+    def _passed_over(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> SqlError | None:
+        """Return the error that PostgreSQL would raise for a row that SQLite may never evaluate, or None."""
+        try:
+            with _unless_refused(), self._standing_still(connection) as are_small:
+                if are_small and self._is_doubtful(connection, inputs):
+                    self._retrace(connection, catalog, inputs)
+        except SqlError as error:
+            if not error.sqlstate.startswith(OF_A_VALUE):
+                raise
+            return error.again()
+        return None
+
+    def _instead_of(
+        self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
+    ) -> Iterator[Row]:
+        """Return a failed query's rows if PostgreSQL would succeed, or raise PostgreSQL's error or this one."""
+        if error.sqlstate.startswith(OF_A_VALUE) and self._tables:
+            with _unless_refused(), self._standing_still(connection) as are_small:
+                if are_small and self._retrace(connection, catalog, inputs) and may_begin:
+                    return _run(connection, write_query(Emitter(catalog), lenient(self._query)), inputs)
+        raise error
+
+    def _retrace(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> bool:
+        query = with_values(self._query, inputs, self._context(catalog)) if inputs else self._query
+        return query is not None and retrace(query, Values(catalog, partial(_run, connection)))
+
+    @contextmanager
+    def _standing_still(self, connection: Connection) -> Iterator[bool]:
+        """Yield whether all tables are small, holding a cursor open so that the block's queries share a snapshot."""
+        are_large = " OR ".join(f"EXISTS (SELECT 1 FROM t{oid} LIMIT 1 OFFSET {ROWS_MAX})" for oid in self._tables)
+        with closing(connection.execute(f"SELECT {are_large}")) as looking:
+            yield not next(looking)[0]
+
+    def _is_doubtful(self, connection: Connection, inputs: Sequence[Value]) -> bool:
+        try:
+            for _ in chain.from_iterable(_run(connection, each, inputs) for each in self._doubts):
+                pass
+        except SqlError:
+            return True
+        return False
+
+
+@contextmanager
+def _unless_refused() -> Iterator[None]:
+    """Suppress SQLite's rejection of an internal query, as for a dropped table: it says nothing about the client's."""
+    try:
+        yield
+    except apsw.SQLError as error:
+        if any(words in str(error) for words, _, _ in REFUSALS):
+            raise
+
+
+def _run(connection: Connection, written: EmittedQuery, inputs: Sequence[Value]) -> Iterator[Row]:
+    """Run an internal query inside `_standing_still`, which has already flushed the overlay.
+
+    Flushing again might drop a table, which SQLite cannot do while a cursor is open.
+    """
+    interrupts.check()  # these statements are too short to trigger SQLite's progress handler
+    connection.provide(written.functions, written.system)
+    return connection.sqlite.execute(written.text, tuple(inputs[: written.inputs]))

@@ -1,0 +1,1 @@
+"""Allocate sequence values, for `nextval`, `currval` and `setval`."""

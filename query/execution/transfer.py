@@ -1,0 +1,35 @@
+"""The state that is transferred when a transaction moves between the SQL process and the worker.
+
+Rows keep their overlay versions, so a savepoint means the same in both processes. See docs/design/sql.md.
+"""
+
+from __future__ import annotations
+
+from mesh.dataclass import dataclass
+from query.types import Value
+
+MovedRow = tuple[int, int, int, int, tuple[Value, ...] | None]
+"""A transferred row: its table, the overlay version that wrote it, and the fields of `ChangedRow`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Extent:
+    """The counters of a transaction's overlay, and the tables and columns that it has written."""
+
+    version: int
+    new: int  # the id of the last inserted row
+    count: int  # the number of row changes
+    touched: tuple[tuple[int, tuple[int, ...] | None], ...]  # written columns by table; None means any
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """The state, other than its rows, that another process needs to continue and commit a transaction."""
+
+    extent: Extent
+    entries: tuple[tuple[int, int], ...]  # each written table, and the log index of its definition
+    has_snapshot: bool
+    locked: bytes  # see `LockedRows.packed`
+    deferred: tuple[tuple[int, bool], ...]  # see `DeferredConstraints.said`
+    found_free: tuple[str, ...]  # see `DeferredConstraints`
+    put_off: bytes  # see `DeferredConstraints.packed`

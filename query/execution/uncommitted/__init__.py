@@ -1,0 +1,1 @@
+"""Hold a transaction's uncommitted rows, and make them visible to its own statements."""

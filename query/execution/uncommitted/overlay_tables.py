@@ -1,0 +1,126 @@
+"""The SQLite tables that hold a transaction's changed rows; see `query.execution.uncommitted.overlay`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import apsw
+
+from query.catalog.definitions import Table
+from query.context import interrupts
+from query.execution.uncommitted.changed_rows import ChangedRow
+from query.execution.uncommitted.overlay_views import types_of
+from query.execution.uncommitted.uninterruptible_writes import UninterruptibleWrites
+from query.store.columns import compared
+
+if TYPE_CHECKING:
+    from query.execution.uncommitted.overlay_spill import SpilledTables
+    from query.spill.files import Spill
+
+
+class OverlayTables:
+    """Manages the SQLite tables, in memory or on disk, that hold one connection's uncommitted rows."""
+
+    def __init__(self, connection: apsw.Connection, writes: UninterruptibleWrites) -> None:
+        self._sqlite, self._writes = connection, writes
+        self._spilled: SpilledTables | None = None
+
+    def _schema(self, oid: int) -> str:
+        return "spill" if self.is_spilled(oid) else "main"
+
+    @interrupts.held()
+    def create(self, table: Table, types: Mapping[str, str]) -> None:
+        """Create the table and the indexes of its keys, if they are missing."""
+        columns = "".join(f", {column} {type_}" for column, type_ in types.items())
+        name = f"{self._schema(table.oid)}.x{table.oid}"
+        self._writes.run(
+            f"""CREATE TABLE IF NOT EXISTS {name} (_n INTEGER PRIMARY KEY, _id INTEGER, _stamp INTEGER,
+                _made INTEGER, _over INTEGER, _gone INTEGER{columns}) STRICT"""
+        )
+        self._writes.run(f"CREATE INDEX IF NOT EXISTS {name}_id ON x{table.oid} (_id)")
+        for key in table.keys:
+            self.index(table, key.oid, key.columns)
+
+    def index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
+        """Create the index for a key or index of the table, if it is missing."""
+        parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
+        run = self._writes.run_sorting if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
+        run(f"CREATE INDEX IF NOT EXISTS {self._schema(table.oid)}.x{table.oid}_{oid} ON x{table.oid} ({parts})")
+
+    def fit(self, table: Table) -> None:
+        """Adapt the temporary table to a new definition, while keeping the older rows that a rollback may restore.
+
+        Rolled-back columns stay. A column with values of two types becomes ANY, or SQLite would turn '007' into 7.
+        """
+        name, run = f"x{table.oid}", self._sqlite.execute
+        types = {str(row[1]): str(row[2]) for row in run(f"PRAGMA table_info({name})") if str(row[1])[0] == "c"}
+        mixed = {}
+        for column, wanted in types_of(table).items():
+            if column not in types:
+                self._writes.run(f"ALTER TABLE {name} ADD COLUMN {column} {wanted}")
+                types[column] = wanted
+            elif types[column] not in (wanted, "ANY"):
+                mixed[column] = "ANY"
+        if mixed:
+            rows = run(f"SELECT * FROM {name}").fetchall()
+            with interrupts.held(), self._sqlite:
+                self.drop(table.oid)
+                self.create(table, types | mixed)
+                if rows:
+                    self._writes.run_all(f"INSERT INTO {name} VALUES ({', '.join('?' * len(rows[0]))})", rows)
+
+    def drop(self, oid: int) -> None:
+        if self._spilled is not None:
+            self._spilled.drop(oid)
+        self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
+
+    def write(self, table: Table, version: int, rows: Sequence[ChangedRow], *, may_replace: bool) -> None:
+        """Add the rows of a version. `may_replace`: the table may have earlier versions of them."""
+        live = [column.number for column in table.columns if not column.dropped]
+        columns = ", ".join(["_id", "_stamp", "_made", "_gone", *(f"c{number}" for number in live)])
+        nothing = (None,) * len(live)
+        if may_replace:
+            self._writes.run_in_time(
+                f"UPDATE x{table.oid} SET _over = {version} WHERE _id = ? AND _over IS NULL",
+                [(row.number,) for row in rows],
+            )
+        self._writes.run_in_time(
+            f"INSERT INTO x{table.oid} ({columns}) VALUES ({', '.join('?' * (len(live) + 4))})",
+            [
+                (row.number, row.stamp, version, row.values is None, *(row.values or nothing))
+                for row in interrupts.checked(rows)
+            ],
+        )
+
+    def reserve(self) -> None:
+        """See `SpillDatabase.reserve`."""
+        if self._spilled is not None:
+            self._spilled.database.reserve()
+
+    def lowest_number(self, oid: int) -> int:
+        """Return the lowest row number in the table, or 0. New rows count downwards, so lower ones are not in it."""
+        return min(self._sqlite.execute(f"SELECT min(_id) FROM x{oid}").get or 0, 0)
+
+    def undo(self, oid: int, version: int) -> None:
+        """Roll back the table's writes after `version`."""
+        if self._spilled is not None and self._spilled.has(oid):
+            self._spilled.delete_after(oid, version)
+        else:
+            self._writes.run(f"DELETE FROM x{oid} WHERE _made > ?", (version,))
+        self._writes.run(f"UPDATE x{oid} SET _over = NULL WHERE _over > ?", (version,))
+
+    def is_spilled(self, oid: int) -> bool:
+        return self._spilled is not None and self._spilled.has(oid)
+
+    def spill(self, tables: Iterable[int], spill: Spill) -> None:
+        """Move these tables to disk if the overlay takes too much memory."""
+        if self._spilled is None:
+            from query.execution.uncommitted.overlay_spill import SpilledTables
+
+            self._spilled = SpilledTables(self._sqlite, self._writes, spill)
+        self._spilled.move_if_large(tables)
+
+    def release(self, kept: Iterable[int]) -> Sequence[int]:
+        """Delete the spill file unless it holds a `kept` table, and return the oids of the deleted tables."""
+        return () if self._spilled is None else self._spilled.release(kept)

@@ -1,0 +1,1 @@
+"""Compute the rows of INSERT, UPDATE and DELETE, and enforce constraints on them."""

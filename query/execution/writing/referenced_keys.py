@@ -1,0 +1,19 @@
+"""Index the transaction's own rows before a new foreign key looks for them, as in a restore in one transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from query.catalog.catalog import Catalog
+from query.catalog.definitions import Table
+from query.execution.uncommitted.overlay import Overlay
+
+
+def index_referenced(overlay: Overlay, catalog: Catalog, tables: Iterable[int], name: str) -> None:
+    """Index the target of the foreign key with this name. Otherwise each referencing row scans all new target rows."""
+    for table in map(catalog.find, tables):
+        for key in table.foreign_keys if isinstance(table, Table) else ():
+            if key.name == name:
+                target = catalog.table(key.target)
+                oid = next((each.oid for each in target.keys if each.columns == key.target_columns), key.oid)
+                overlay.index(target, oid, key.target_columns)

@@ -1,0 +1,222 @@
+"""A client's socket, with optional TLS and with reads that a server shutdown can interrupt."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from collections.abc import Callable
+from math import inf
+
+import trio
+
+from mesh.http.reactor import Reactor, ReactorStream
+from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, TlsStream, endpoints_of, send_within
+from query.pgwire.framing import FatalError
+from query.pgwire.login import Client
+from query.pgwire.transport import Answer, ClientGone, ClientIdleTimeout, Stalled
+
+logger = logging.getLogger(__name__)
+
+RECEIVE_BYTES = 64 * 1024
+
+LAST_WORD_S = 1.0
+"""For a client to take the reason why its connection ends."""
+
+
+class SocketTransport:
+    """The socket transport of one client connection.
+
+    Args:
+        stalled_s: A client that reads nothing for this long counts as disconnected.
+
+    Raises:
+        OSError: The client has already disconnected.
+    """
+
+    def __init__(self, stream: trio.SocketStream, stalled_s: float) -> None:
+        endpoints = endpoints_of(stream.socket, "postgresql")
+        self.client = Client(
+            endpoints.client[0] if endpoints.client is not None else "",
+            endpoints.peer.uid if endpoints.peer is not None else None,
+        )
+        self._socket: trio.SocketStream = stream
+        self._stream: ByteStream = stream
+        self._stalled_s = stalled_s
+        self._waiting: trio.CancelScope | None = None
+        self._is_ending = False
+        self._why: FatalError | None = None
+        self.is_receiving = False
+        self.receives = 0  # how often that was begun
+        self._on_gone: Callable[[], None] | None = None
+        self._came = b""  # while the task slept
+        self.closed = trio.Event()
+
+    async def encrypt(self, context: ssl.SSLContext) -> None:
+        """The client speaks TLS from now on."""
+        stream: trio.SSLStream[trio.SocketStream] = trio.SSLStream(
+            self._socket, context, server_side=True, https_compatible=True
+        )
+        self._stream = TlsStream(stream)
+        self.client = Client(self.client.address, self.client.uid, is_encrypted=True)
+        try:
+            await stream.do_handshake()
+        except BROKEN as error:
+            raise ClientGone from error
+
+    def settle(self, reactor: Reactor | None) -> None:
+        """Nothing but messages will come: wait for them in the cheapest way."""
+        if not self.client.is_encrypted:
+            try:
+                self._stream = SocketByteStream.over(self._socket) if reactor is None else reactor.adopt(self._socket)
+            except OSError as error:  # the kernel watches no more connections for this user
+                raise ClientGone from error
+
+    def call_when_gone(self, on_gone: Callable[[], None]) -> None:
+        """Have this called once if the client goes while nobody waits for it, where that can be noticed."""
+        self._on_gone = on_gone
+
+    def _look(self) -> None:
+        if self._on_gone is not None and isinstance(self._stream, ReactorStream) and self._stream.ending:
+            on_gone, self._on_gone = self._on_gone, None
+            on_gone()
+
+    async def send(self, block: bytes) -> None:
+        try:
+            in_time = await send_within(self._stream, block, self._stalled_s)
+        except BROKEN as error:
+            raise ClientGone from error
+        if not in_time:
+            raise Stalled
+
+    async def give_way(self) -> None:
+        await trio.lowlevel.checkpoint()
+
+    async def receive(self, seconds: float = inf, answer: Answer | None = None) -> bytes:
+        piece: bytes | None = None
+        deadline = inf if seconds == inf else trio.current_time() + seconds
+        self.is_receiving = True
+        self.receives += 1
+        try:
+            if self._is_ending:
+                piece = None
+            elif isinstance(self._stream, ReactorStream):
+                if answer is not None and not self._stream.readable:
+                    await self._answer(self._stream, seconds, answer)
+                piece = self._came
+                if not piece:
+                    is_over = self._is_ending  # since the wait for an answer
+                    piece = None if is_over else await self._stream.receive_before(RECEIVE_BYTES, deadline)
+                self._came = b""
+                self._stream.on_ready = self._look
+                self._look()  # it may have gone before that
+            else:
+                with trio.CancelScope(deadline=deadline) as self._waiting:
+                    piece = bytes(await self._stream.receive_some(RECEIVE_BYTES))
+        except BROKEN as error:
+            raise ClientGone from error
+        finally:
+            self.is_receiving = False
+        if piece is None and not self._is_ending:
+            raise ClientIdleTimeout
+        if piece is None:
+            raise self._why or FatalError("57P01", "terminating connection due to administrator command")
+        if not piece:
+            raise ClientGone
+        return piece
+
+    async def _answer(self, stream: ReactorStream, seconds: float, answer: Answer) -> None:
+        """Sleep while what comes has an answer."""
+        answering = _FastPathResponder(stream, seconds, answer, lambda: self._is_ending)
+        await stream.rest(answering.look, inf if seconds == inf else trio.current_time() + seconds)
+        while answering.asked:  # the server ends, but not before this client has its answer
+            await stream.rest(answering.look, inf)
+        self._came = answering.left
+
+    def end(self, why: FatalError | None = None) -> None:
+        """Whoever waits for the client, now or later, is told this, or that the server ends."""
+        self._is_ending, self._why = True, why
+        if isinstance(self._stream, ReactorStream):
+            self._stream.interrupt()
+        elif self._waiting is not None:
+            self._waiting.cancel()
+
+    async def say_last(self, block: bytes) -> None:
+        """Tell the client why it ends, if it listens."""
+        with trio.CancelScope(shield=True):
+            try:
+                await send_within(self._stream, block, LAST_WORD_S)
+            except BROKEN:
+                return
+
+    async def close(self) -> None:
+        self.closed.set()
+        await self._stream.aclose()
+
+
+class _FastPathResponder:
+    """Answers fast-path requests without waking the connection's task.
+
+    The reactor sends the replies after it has served all ready sockets.
+
+    Args:
+        seconds: The client's idle timeout.
+        answer: Computes the reply to received bytes.
+        is_ending: Returns whether the task must wake up regardless.
+    """
+
+    __slots__ = ("_answer", "_is_ending", "_seconds", "_stream", "asked", "left")
+
+    def __init__(self, stream: ReactorStream, seconds: float, answer: Answer, is_ending: Callable[[], bool]) -> None:
+        self._stream = stream
+        self._seconds = seconds
+        self._answer = answer
+        self._is_ending = is_ending
+        self.asked = b""
+        """What is still to be answered; whatever comes meanwhile waits."""
+        self.left = b""
+        """What has no answer here."""
+
+    def look(self) -> None:
+        """Something may have come."""
+        if self.asked:
+            return
+        stream = self._stream
+        if stream.unsent:  # the client does not read what it was told: from now on it is answered at its own pace
+            stream.rouse()
+            return
+        try:
+            piece = stream.receive_now(RECEIVE_BYTES)
+        except OSError:
+            stream.rouse()  # the task meets the same, and says so
+            return
+        if not piece:
+            if piece is not None:
+                stream.rouse()
+            return
+        try:
+            said = self._answer(piece, self.tell)
+        except Exception:  # here it would end all connections; the task is told by the same mistake
+            logger.exception("SQL fast path failed with an internal error")
+            said = None
+        if said == b"":
+            self.asked = piece
+            stream.prolong(inf)
+        else:
+            self._say(piece, said)
+
+    def tell(self, said: bytes | None) -> None:
+        """The answer to what was `asked`."""
+        piece, self.asked = self.asked, b""
+        self._say(piece, said)
+        if self._is_ending():
+            self._stream.rouse()
+        elif self._stream.resting and self._stream.readable:
+            self.look()
+
+    def _say(self, piece: bytes, said: bytes | None) -> None:
+        stream = self._stream
+        if said is None or not stream.send_soon(said):  # what changes something has a short answer
+            self.left = piece
+            stream.rouse()
+        elif self._seconds < inf:
+            stream.prolong(trio.current_time() + self._seconds)

@@ -1,0 +1,1 @@
+"""Execute DDL: lock tables, change the catalog, and rewrite or validate rows."""

@@ -1,0 +1,1 @@
+"""Route a prepared statement to the fast path, the general path or the worker, and retry it."""

@@ -1,0 +1,1 @@
+"""Run user-defined functions, triggers and DO blocks in a session."""

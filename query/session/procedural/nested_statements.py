@@ -1,0 +1,205 @@
+"""Executes DO, the statements that call functions, and the statements that procedural code runs in the session."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from itertools import count
+from typing import TYPE_CHECKING
+
+from query.errors import SqlError, unsupported
+from query.execution.planning.plans import Plan, PreparedStatement, StalePlan
+from query.execution.reading.portals import TagResult, carried_out
+from query.execution.sequence.calls import ASKING
+from query.parse import command_tree as commands
+from query.parse.routine_tree import Do
+from query.parse.tokens import each_token
+from query.prepared import Execution, Row
+from query.routines.host import Result
+from query.session.dispatch import offload
+from query.session.dispatch.retries import TRIES_MAX
+from query.session.procedural.calling_statements import CallingStatement
+from query.session.state import Arguments
+from query.session.utility import transactions
+from query.shards.writing.involvement import sharded_tables
+from query.types import Value
+from query.worker.eligibility import OF_THE_SESSION
+
+if TYPE_CHECKING:
+    from query.session.procedural.routine_host import RoutineHost
+    from query.session.session import SqlSession
+
+Planning = Callable[[], Awaitable[tuple[Plan, Sequence[Value]]]]
+
+FETCHED = 1000
+ROWS_MAX = 1_000_000
+"""Rows that one statement may return to procedural code, which keeps them in memory."""
+
+TRANSACTION_CONTROL = (
+    *(commands.Begin, commands.Commit, commands.Rollback),
+    *(commands.Savepoint, commands.Release, commands.RollbackTo),
+)
+
+NEED_THE_SESSION = OF_THE_SESSION - {"pg_currval_oid", "pg_lastval", "pg_pgcrypto_crypt"}
+
+
+def can_run_inline(plan: Plan) -> bool:
+    """Return whether a statement only reads, and neither waits nor changes the session."""
+    if plan.read is None or not plan.only_reads:
+        return False
+    return not any(name in NEED_THE_SESSION for name in plan.read.functions)
+
+
+def refuse_misplaced(plan: Plan, text: str, *, may_write: bool) -> None:
+    """Raise if procedural code must not execute this statement."""
+    statement = plan.statement
+    if plan.only_reads or statement is None:
+        return
+    if isinstance(statement, (*TRANSACTION_CONTROL, commands.Copy, commands.Discard)):
+        raise unsupported(f"{_verb(text)} inside a function or DO block")
+    if not may_write and not isinstance(statement, commands.Show | commands.Explain):
+        verb = "SELECT FOR UPDATE" if plan.read is not None and not plan.steps else _verb(text)
+        raise SqlError("0A000", f"{verb} is not allowed in a non-volatile function")
+
+
+def _verb(text: str) -> str:
+    return next(each_token(text)).text.upper()
+
+
+async def execute(host: RoutineHost, text: str, planning: Planning, limit: int | None) -> Result:
+    """Execute a statement of procedural code as the next statement of the transaction."""
+    state = host.state
+    if state.held is not None:
+        await offload.fetch_held(state)
+    calls = state.tools.runner.replay.position
+    for attempt in count(1):
+        state.tools.runner.replay.position = calls
+        try:
+            plan, inputs = await planning()
+        except SqlError as error:
+            if error.sqlstate.startswith(("42", "3F")) and state.learn_definitions():
+                continue
+            raise
+        if plan.calls_routines:
+            return await _calling(host, text, planning, limit)
+        try:
+            return await _once(host, text, limit, plan, inputs)
+        except StalePlan:
+            if attempt >= TRIES_MAX:
+                raise
+            state.stored_catalog()
+    raise AssertionError("the last attempt raises")
+
+
+async def execute_calling(
+    host: RoutineHost, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
+) -> Execution:
+    """Execute a client's statement that calls user-defined functions."""
+
+    async def planning() -> tuple[Plan, Sequence[Value]]:
+        return await host.session.current_plan(prepared), parameters
+
+    state = host.state
+    with host.statement():
+        if state.held is not None:
+            await offload.fetch_held(state)
+        result = await _calling(host, prepared.text, planning, None)
+    if is_last:
+        await host.session.finish()
+    return carried_out(result.tag, result.columns, result.rows)
+
+
+async def _calling(host: RoutineHost, text: str, planning: Planning, limit: int | None) -> Result:
+    state = host.state
+    if sharded_tables(state.catalog):  # a function may read any of them
+        state.own_transaction().registration.begin()
+    before, host.current = host.current, CallingStatement(host, planning, partial(_once, host, text, limit))
+    try:
+        return await host.current.result(limit)
+    finally:
+        host.current = before
+
+
+async def _once(host: RoutineHost, text: str, limit: int | None, plan: Plan, inputs: Sequence[Value]) -> Result:
+    """Execute a plan; raise OldPlan if the catalog has changed since it was made."""
+    state = host.state
+    if plan.read is not None and _is_expression(plan):
+        rows = await state.tools.runner.run(partial(host.read, plan.read, inputs, limit))
+        return Result(plan.columns, rows, len(rows), plan.tag(len(rows)))
+    prepared = PreparedStatement(text, plan.parameters, plan, state.catalog, state.place(state.catalog))
+    prepared.is_fixed = True
+    execution = await _begin(host.session, prepared, inputs)
+    try:
+        rows = await _fetch(execution, limit if plan.only_reads else None, is_bounded=state.is_nested)
+    finally:
+        execution.close()
+    number = execution.tag.rpartition(" ")[2]
+    return Result(execution.columns, rows, int(number) if number.isdigit() else len(rows), execution.tag)
+
+
+async def _begin(session: SqlSession, prepared: PreparedStatement, inputs: Sequence[Value]) -> Execution:
+    state, plan = session.state, prepared.plan
+    transaction = state.own_transaction()
+    if not prepared.has_rows:
+        return await session.command(prepared, Arguments())
+    state.has_own |= not plan.only_reads
+    try:
+        return await session.execute_once(prepared, inputs, transaction, is_last=False)
+    except SqlError as error:
+        if transaction.savepoints and error.sqlstate.startswith("23"):
+            transaction.note_read(plan, has_failed=True)
+        raise
+
+
+def _is_expression(plan: Plan) -> bool:
+    """Return whether a query reads no relation, and can neither wait nor begin again."""
+    read = plan.read
+    if read is None or plan.privileges or read.system or not can_run_inline(plan):
+        return False
+    return not any(name.startswith(ASKING) for name in read.functions)
+
+
+async def _fetch(execution: Execution, limit: int | None, *, is_bounded: bool) -> list[Row]:
+    if execution.columns is None:
+        return []
+    if limit is not None:
+        return list(await execution.fetch(limit))
+    rows = list(found := await execution.fetch(FETCHED))
+    while len(found) == FETCHED:
+        rows += (found := await execution.fetch(FETCHED))
+        if is_bounded:
+            refuse_too_many(rows)
+    return rows
+
+
+def refuse_too_many(rows: Sequence[Row]) -> None:
+    if len(rows) > ROWS_MAX:
+        raise SqlError("54000", f"a query in a function or DO block returned more than {ROWS_MAX} rows")
+
+
+async def do(host: RoutineHost, statement: Do, *, is_alone: bool) -> Execution:
+    """Execute DO. If it is a transaction by itself, run it again after a serialization failure."""
+    if statement.language != "plpgsql":
+        if statement.language in ("sql", "c", "internal"):
+            raise SqlError("0A000", f'language "{statement.language}" does not support inline code execution')
+        raise SqlError("42704", f'language "{statement.language}" does not exist')
+    from query.plpgsql import run_block
+
+    state = host.state
+    parameters, notices = state.parameters, len(state.notices)
+    for attempt in count(1):
+        try:
+            state.begun()
+            with host.statement(), host.calling(None):
+                await run_block(host, statement.body)
+            if is_alone:
+                await host.session.finish()
+            break
+        except SqlError as error:
+            if error.sqlstate != "40001" or not is_alone or attempt == TRIES_MAX:
+                raise
+            transactions.abandon(state)
+            state.tools.runner.replay.position = 0
+            state.set(parameters)
+            del state.notices[notices:]
+    return TagResult("DO")

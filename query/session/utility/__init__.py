@@ -1,0 +1,1 @@
+"""Utility statements other than DDL and SET: transaction control, cursors, PREPARE, COPY, EXPLAIN and LOCK."""

@@ -1,0 +1,50 @@
+"""Fences commits by lock epoch, so that a change of lock manager cannot break mutual exclusion.
+
+Locks exclude each other only within one epoch, a random id that the stored data calls a tenure. If two transactions
+held locks on a table at the same time in different epochs, the second to commit is refused. See docs/design/sql.md.
+"""
+
+from __future__ import annotations
+
+from consensus.fsm.sqlite_state import SqliteState
+from query.store.entries import NO_TENURE, Reliance
+from query.store.refusals import stale
+
+_CREATE = """CREATE TABLE IF NOT EXISTS tenures (oid INTEGER PRIMARY KEY, tenure INTEGER NOT NULL,
+    entry INTEGER NOT NULL, other INTEGER NOT NULL) STRICT"""
+"""Creates the table of each SQL table's last locking commit, and the last one from a different lock epoch.
+
+A negative oid tracks commits that referenced the table by foreign key. The first entry that needs this table creates
+it, so that nodes of all versions have the same tables until then.
+"""
+
+_NOT_OWN = f"iif(tenure = ?2 AND tenure != {NO_TENURE}, other, entry)"
+_IS_OVERTAKEN = f"SELECT 1 FROM tenures WHERE oid = ?1 AND {_NOT_OWN} > ?3"
+_NOTE = f"UPDATE tenures SET other = {_NOT_OWN}, tenure = ?2, entry = ?3 WHERE oid = ?1"
+_FORGET_DROPPED = "DELETE FROM tenures WHERE abs(oid) NOT IN (SELECT oid FROM changed)"
+
+
+class LockEpochs:
+    """Records the lock epoch in which each table was last locked, to detect conflicts across lock manager changes."""
+
+    def __init__(self, state: SqliteState) -> None:
+        self._state = state
+
+    def rely(self, reliance: Reliance, index: int) -> None:
+        """Record a commit's locks. Raise `NotApplied` if a conflicting commit of another lock epoch intervened."""
+        state, tenure, locked, referred = self._state, reliance.tenure, reliance.locked, reliance.referred
+        state.run(_CREATE)
+        against = (*locked, *referred, *(-oid for oid in locked)) if reliance.since else ()
+        if any(self._is_overtaken(oid, reliance) for oid in against):
+            raise stale("Another transaction was given its locks by another keeper.")
+        new = []
+        for oid in (*locked, *(-oid for oid in referred)):
+            state.run(_NOTE, (oid, tenure, index))
+            if not state.connection.changes():
+                new.append((oid, tenure, index))
+        if new:
+            state.run(_FORGET_DROPPED)
+            state.run_each("INSERT INTO tenures VALUES (?, ?, ?, 0)", new)
+
+    def _is_overtaken(self, oid: int, reliance: Reliance) -> bool:
+        return self._state.row(_IS_OVERTAKEN, (oid, reliance.tenure, reliance.since)) is not None

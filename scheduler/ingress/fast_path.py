@@ -1,0 +1,241 @@
+"""The ingress fast path, for a GET without a body to a local replica that has an idle pooled connection.
+
+One callback forwards the request and another the response, without waking the client connection's task. That costs a
+fifth of the normal path. The task takes over on the normal path if anything unusual happens: no response within a
+second, a long or broken response, more data from the client, or a draining server.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.http.connection import HttpConnection
+from mesh.http.forwarding import Address, prefixed_fields, upstream_head
+from mesh.http.messages import Endpoints, Framing, RequestHead, ResponseHead, Via
+from mesh.http.relay import Upstream
+from mesh.http.server import RESERVED_PREFIX
+from mesh.http.visitors import visitor_endpoints
+from scheduler.ingress.balance import Balancer, RetryBudget
+from scheduler.ingress.demand import Meter
+from scheduler.ingress.local import ReplicaStream
+from scheduler.ingress.public_names import CHALLENGE_PATH, PublicNames, needs_https
+from scheduler.ingress.request_log import End, RequestLog, RequestRecord
+from scheduler.ingress.routes import AppMatch, RouteTable, Target, find_app
+from scheduler.ingress.upstreams import UpstreamPool
+
+if TYPE_CHECKING:
+    from mesh.tracing.context import TraceContext
+    from scheduler.ingress.tracing import IngressTracer
+
+logger = logging.getLogger(__name__)
+
+ANSWER_BYTES_MAX = 16 * 1024
+"""Of an answer that is passed on whole; a longer one is streamed."""
+
+REQUEST_ID_CHARACTERS_MAX = 64
+NO_BODY = (Framing.NONE, 0)
+
+
+class IngressFastPath:
+    """Forwards simple GET requests on the fast path, sharing the ingress's balancer, pool and request log."""
+
+    def __init__(
+        self,
+        names: PublicNames,
+        pool: UpstreamPool,
+        balancer: Balancer,
+        budget: RetryBudget,
+        accounts: RequestLog,
+        *,
+        is_gateway: bool = False,
+    ) -> None:
+        self._left_paths = (CHALLENGE_PATH, RESERVED_PREFIX) if is_gateway else (CHALLENGE_PATH,)
+        self.routes = RouteTable()
+        self.names = names
+        self.pool = pool
+        self.balancer = balancer
+        self.accounts = accounts
+        self.tracer: IngressTracer | None = None
+        self.meters: dict[str, Meter] = {}
+        self._budget = budget
+
+    def take(self, client: HttpConnection, request: RequestHead) -> FastPathRequest | None:
+        """Pass the request on, if it is one of the many; None leaves it to the ingress."""
+        if request.method != "GET":
+            return None
+        hosts = self.names.hosts
+        asked = find_app(request.host, request.path, self.names.suffixes, hosts)
+        if not isinstance(asked, AppMatch) or (route := self.routes.apps.get(asked.app)) is None:
+            return None
+        endpoints = client.endpoints
+        if hosts:  # always so on a gateway
+            if request.path.startswith(self._left_paths) or needs_https(
+                asked, request, endpoints, self.names.secure_host
+            ):
+                return None
+            if endpoints.via is Via.EDGE:
+                endpoints = visitor_endpoints(request, endpoints, ())
+        now = client.now
+        target = self.balancer.choose(now, route.ready)
+        if target is None or not ((is_local := self.pool.is_local(target)) or self.pool.has_room(target)):
+            return None
+        self.accounts.begin()
+        self._budget.note_request(now)
+        self.balancer.begin(target)
+        taken = FastPathRequest(self, client, endpoints, request, asked, target, now)
+        if route.scaling is not None:
+            meter = taken.meter = self.meters[route.name]
+            meter.begin(now)
+        if self.tracer is not None:
+            taken.trace = self.tracer.sample(now, request)
+        if not (is_local and taken.trace is None and taken.send()):
+            client.hand_over()  # to the replica that was drawn: another draw would favour those of this node
+        return taken
+
+
+class FastPathRequest:
+    """A request on the ingress fast path, until its response arrives or the connection's task takes it over."""
+
+    __slots__ = (
+        "_client",
+        "_endpoints",
+        "_shortcut",
+        "_stream",
+        "_upstream",
+        "asked",
+        "at_ms",
+        "began",
+        "meter",
+        "request",
+        "target",
+        "trace",
+    )
+
+    def __init__(
+        self,
+        shortcut: IngressFastPath,
+        client: HttpConnection,
+        endpoints: Endpoints,
+        request: RequestHead,
+        asked: AppMatch,
+        target: Target,
+        now: float,
+    ) -> None:
+        self._shortcut = shortcut
+        self._client = client
+        self._endpoints = endpoints
+        self._upstream: Upstream | None = None
+        self._stream: ReplicaStream | None = None
+        self.request = request
+        self.asked = asked
+        self.target = target
+        self.trace: TraceContext | None = None  # set if the request is sampled
+        self.meter: Meter | None = None  # set if the app is autoscaled
+        self.began = now
+        self.at_ms = int(time.time() * 1000)
+
+    def send(self) -> bool:
+        """Pass the request on to a replica of this node, over a connection at rest; False if there is none."""
+        upstream = self._upstream = self._shortcut.pool.take(self.target)
+        if upstream is None or not isinstance(stream := upstream.stream, ReplicaStream):
+            return False  # or there is no reactor on this system
+        address = address_of(self.asked.prefix, self.target.assignment_index)
+        if not stream.send_soon(upstream_head(self.request, self._endpoints, address, NO_BODY)):
+            return False
+        self._stream, stream.on_ready = stream, self._look
+        return True
+
+    def abandon(self) -> None:
+        """The client has left, or its connection was ended."""
+        if self._upstream is not None:
+            self._upstream.close()
+        self._shortcut.balancer.release(self.target)
+        self._conclude(trio.current_time(), End.CLIENT_GONE, 0)
+
+    def hand_over(self) -> Upstream | None:
+        """The connection to the replica, if it has one, for whoever goes on."""
+        if self._stream is not None and self._upstream is not None:
+            self._stream.on_ready = None
+            self._upstream.sent_at = self.began
+        return self._upstream
+
+    def _look(self) -> None:
+        """Something has come from the replica: a whole answer is passed on."""
+        stream, upstream = self._stream, self._upstream
+        assert stream is not None and upstream is not None
+        if stream.unsent:  # it speaks before it was asked, so nobody knows whose answer comes next
+            stream.take_back()
+            upstream.close()
+            self._stream = self._upstream = None
+            self._client.hand_over()
+            return
+        if not self._client.rests:
+            return  # its task has been woken, and will read this
+        try:
+            piece = stream.receive_now(ANSWER_BYTES_MAX)
+            if piece is None:
+                return
+            answer = upstream.reader.read_whole(piece)
+            if answer is not None:
+                head, body = answer
+                self._pass_on(stream, upstream, head, body)
+                return
+            upstream.reader.receive(piece)
+            stream.acknowledge()
+        except OSError:
+            pass  # the task meets the same, and says so
+        except Exception:
+            logger.exception("forwarding a response failed")
+        self._client.hand_over()
+
+    def _pass_on(self, stream: ReplicaStream, upstream: Upstream, head: ResponseHead, body: bytes) -> None:
+        fields = prefixed_fields(head, self.request, self._endpoints, self.asked.prefix)
+        self._client.answer(head.status, fields, body)
+        shortcut, now = self._shortcut, stream.reactor.now
+        stream.on_ready = None
+        shortcut.balancer.end(now, self.target, now - self.began)
+        if not shortcut.pool.keep(now, self.target, upstream):
+            upstream.close()
+        self._conclude(now, End.SERVED, head.status, len(body))
+
+    def _conclude(self, now: float, end: End, status: int, bytes_sent: int = 0) -> None:
+        request, target = self.request, self.target
+        if self.meter is not None:
+            self.meter.add_waiting(now, -1)
+            self.meter.close()
+        self._shortcut.accounts.end(
+            RequestRecord(
+                self.at_ms,
+                target.app,
+                request.method,
+                target.replica_id,
+                target.node,
+                status,
+                bytes_sent,
+                1,
+                0,
+                now - self.began,
+                end,
+                "",
+                request_id_of(request),
+            )
+        )
+
+
+def request_id_of(request: RequestHead) -> str:
+    """The client's own name for its request, by which it finds its account; "" for none."""
+    for name, value in request.headers:
+        if name == b"x-request-id":
+            return value[:REQUEST_ID_CHARACTERS_MAX].decode("latin-1")
+    return ""
+
+
+@lru_cache(maxsize=256)
+def address_of(prefix: bytes, assignment_index: int) -> Address:
+    """Where a request for an app goes on its replica."""
+    return Address(prefix, ((b"x-freecloud-assignment", b"%d" % assignment_index),))

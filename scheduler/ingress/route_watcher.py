@@ -1,0 +1,117 @@
+"""Rebuilds the ingress route table whenever the cluster state or gossip changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import Any, Protocol
+
+import trio
+
+from consensus.ledger.records import App, Assignment, Release
+from gossip.members import MemberState
+from gossip.record import ReplicaReport
+from gossip.view import MemberView
+from mesh.names import NodeId
+from scheduler.ingress.routes import ReportedReplicas, RouteTable, Scaling, build_routes
+from scheduler.manifest.manifest import AppKind, decode_manifest
+
+SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
+"""States in which a node's replicas may be asked; one that is down, left or away is not."""
+
+
+class RoutingState(Protocol):
+    """The part of the cluster state that routes are built from: apps, assignments and releases."""
+
+    @property
+    def apps(self) -> Mapping[str, App]: ...
+    @property
+    def assignments(self) -> Mapping[str, Assignment]: ...
+    @property
+    def releases(self) -> Mapping[tuple[str, int], Release]: ...
+
+
+class WatchedLedger(Protocol):
+    """The part of `consensus.ledger.ledger.Ledger` that `RouteWatcher` uses."""
+
+    @property
+    def state(self) -> RoutingState: ...
+    def watch(self) -> AbstractAsyncContextManager[trio.MemoryReceiveChannel[Any]]: ...
+
+
+class WatchedGossip(Protocol):
+    """The part of `gossip.service.Gossip` that `RouteWatcher` uses."""
+
+    def view(self) -> Mapping[NodeId, MemberView]: ...
+    def watch(self) -> AbstractContextManager[trio.MemoryReceiveChannel[Any]]: ...
+
+
+class RouteWatcher:
+    """Watches the cluster state and gossip, and publishes a new route table after each change.
+
+    Args:
+        own_reports: Returns the status of the local replicas, which is fresher than their status in gossip.
+        publish: Called with each new table.
+        sleepers: Returns the nodes that sleep while they are idle.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        ledger: WatchedLedger,
+        gossip: WatchedGossip,
+        own_reports: Callable[[], tuple[ReplicaReport, ...]],
+        publish: Callable[[RouteTable], None],
+        sleepers: Callable[[], Container[NodeId]] = tuple,
+    ) -> None:
+        self._sleepers = sleepers
+        self._node_id = node_id
+        self._ledger = ledger
+        self._gossip = gossip
+        self._own_reports = own_reports
+        self._publish = publish
+        self._woken = trio.Event()
+
+    def wake(self) -> None:
+        """Look again: the runner calls this when a replica of this node changed."""
+        self._woken.set()
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Follow until cancelled; started when the first table has been handed on."""
+        async with trio.open_nursery() as nursery, self._ledger.watch() as entries:
+            with self._gossip.watch() as events:
+                nursery.start_soon(self._listen, entries)
+                nursery.start_soon(self._listen, events)
+                self._publish(self.table())
+                task_status.started()
+                while True:
+                    await self._woken.wait()
+                    self._woken = trio.Event()
+                    self._publish(self.table())
+
+    def table(self) -> RouteTable:
+        """The table of this moment."""
+        nodes = {
+            node_id: ReportedReplicas(member.record.replicas, member.state is MemberState.SUSPECT)
+            for node_id, member in self._gossip.view().items()
+            if member.record is not None and member.state in SERVING
+        }
+        nodes[self._node_id] = ReportedReplicas(self._own_reports(), suspected=False)
+        state = self._ledger.state
+        used = {(app.name, app.current) for app in state.apps.values()}
+        used.update((assignment.app, assignment.release) for assignment in state.assignments.values())
+        releases = state.releases
+        manifests = {key: decode_manifest(releases[key].manifest) for key in used if key in releases}
+        workers = {key for key, manifest in manifests.items() if manifest.kind is AppKind.WORKER}
+        public = {key for key, manifest in manifests.items() if manifest.public} - workers
+        scaling = {
+            name: Scaling(app.replicas, manifest.autoscale.max)
+            for name, app in state.apps.items()
+            if (manifest := manifests.get((name, app.current))) and manifest.autoscale and manifest.kind is AppKind.WEB
+        }
+        return build_routes(state.apps, state.assignments, nodes, workers, public, self._sleepers(), scaling)
+
+    async def _listen(self, channel: trio.MemoryReceiveChannel[Any]) -> None:
+        """Every message means the same, look again; many at once are looked at once."""
+        async for _ in channel:
+            self._woken.set()

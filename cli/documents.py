@@ -1,4 +1,4 @@
-"""The JSON schemas that only the CLI produces, and the mapping from each command to the schema that it prints.
+"""JSON output of the CLI only; also the schema that each command prints.
 
 Only the reference page's generator and the tests load this module. Commands use its types only in annotations, which
 adds no startup time.

@@ -5,14 +5,14 @@ from __future__ import annotations
 from gossip.messages import GOSSIP, LinkPacket
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Lane, Method, Shape
+from mesh.rpc.server import CallType, Method, Priority
 from mesh.transports.kinds import Transport
 
 LINK_PACKETS_LEVEL = 15
 """The first feature level whose nodes accept `LINK_PACKET`."""
 
 LINK_PACKET: Method[LinkPacket, None] = Method(
-    "gossip.packet", LinkPacket, None, GOSSIP, Role.TRUSTED, Lane.CONTROL, Shape.NOTICE, early=True
+    "gossip.packet", LinkPacket, None, GOSSIP, Role.TRUSTED, Priority.CONTROL, CallType.NOTICE, early=True
 )
 
 

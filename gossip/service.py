@@ -32,7 +32,7 @@ from mesh.loop.driver import Driver
 from mesh.loop.sleep import beat
 from mesh.names import NodeId, Role
 from mesh.peers.peers import LinkClosed, LinkOpened, LinksLagged, Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.security.identity import Identity, verify_signature
 
 STREAM_PROBE = Method(
@@ -41,13 +41,13 @@ STREAM_PROBE = Method(
     StreamAnswer,
     GOSSIP,
     Role.MEMBER,
-    Lane.CONTROL,
-    Shape.UNARY,
+    Priority.CONTROL,
+    CallType.UNARY,
     early=True,
     for_guests=True,
 )
 PUSH_PULL = Method(
-    "gossip.push-pull", PushPull, PushPullReply, GOSSIP, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "gossip.push-pull", PushPull, PushPullReply, GOSSIP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
 EXCHANGES_MAX = 8

@@ -21,7 +21,7 @@ from mesh.errors import ExhaustedError, MissingError, UsageError
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from scheduler.agent.replica import Replica
 from scheduler.runtimes.logs import LogPosition, LogRecord, read_on
@@ -36,7 +36,7 @@ LOOK_EVERY_S = 0.1
 PIECE_BYTES_MAX = 64 * 1024
 
 APP_EXEC = Method(
-    "app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Priority.BULK, Shape.STREAM, for_guests=True
+    "app.exec", ExecRequest, ExecOutput, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, for_guests=True
 )
 EXEC_TUNNEL = "app.exec-session"
 

@@ -19,7 +19,7 @@ from mesh.errors import FreecloudError, Kind, UsageError
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from scheduler.log_cursor import Cursor
 from scheduler.runtimes.logs import LogPosition, LogRecord, log_path, logged_replicas, read_on, tail_start
 from scheduler.runtimes.messages import RUNTIME, LogLine, LogLines, LogsRequest
@@ -51,7 +51,7 @@ END_OF_TAIL = LogLines("", (), False)
 """Sent to a follower between the existing lines and the new ones. Nodes below feature level 14 do not send it."""
 
 APP_LOGS = Method(
-    "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, Shape.STREAM, for_guests=True
+    "app.logs", LogsRequest, LogLines, RUNTIME, Role.TRUSTED, Priority.BULK, CallType.STREAM, for_guests=True
 )
 
 

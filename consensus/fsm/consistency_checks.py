@@ -23,7 +23,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import DamagedError, FreecloudError, MissingError
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
 CHECK_EVERY_S = 3600.0
@@ -54,7 +54,7 @@ class Digest:
     digest: bytes  # the schema version, a colon, and the digest of the rows
 
 
-DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 @dataclass(slots=True)

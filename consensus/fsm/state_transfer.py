@@ -31,7 +31,7 @@ from mesh.errors import (
 )
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Caller, Method, Shape
+from mesh.rpc.server import Caller, CallType, Method
 from mesh.versioned import Codec, Limits
 
 PIECE_BYTES = 256 * 1024
@@ -84,7 +84,7 @@ COPY = Method(
     PARTS,
     Role.TRUSTED,
     Priority.BULK,
-    Shape.UNARY,
+    CallType.UNARY,
     early=True,
     answers_at_length=True,
 )

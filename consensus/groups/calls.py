@@ -10,7 +10,7 @@ from mesh.errors import MissingError
 from mesh.link.methods import RequestT, ResponseT
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
 CALLS = Codec()
@@ -32,9 +32,9 @@ class GroupAnswer:
 
 
 _SHAPE = GroupRequest, GroupAnswer, CALLS, Role.TRUSTED
-CALL = Method("group.call", *_SHAPE, Lane.CONTROL, Shape.UNARY, early=True)
-PROMPT = Method("group.prompt", *_SHAPE, Lane.CONTROL, Shape.UNARY, early=True)
-BULK = Method("group.bulk", *_SHAPE, Lane.BULK, Shape.UNARY, early=True, answers_at_length=True)
+CALL = Method("group.call", *_SHAPE, Priority.CONTROL, CallType.UNARY, early=True)
+PROMPT = Method("group.prompt", *_SHAPE, Priority.CONTROL, CallType.UNARY, early=True)
+BULK = Method("group.bulk", *_SHAPE, Priority.BULK, CallType.UNARY, early=True, answers_at_length=True)
 
 
 class GroupCalls:
@@ -60,7 +60,7 @@ class GroupCalls:
     def register(
         self, method: Method[RequestT, ResponseT], handler: Callable[[Caller, RequestT], Awaitable[ResponseT]]
     ) -> None:
-        self._register(BULK if method.lane is Lane.BULK else CALL, method, handler)
+        self._register(BULK if method.lane is Priority.BULK else CALL, method, handler)
 
     def register_prompt(
         self,

@@ -25,7 +25,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingError
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
 NOTE_S = 5.0
@@ -82,7 +82,7 @@ class InEpoch:
     epoch: int
 
 
-_ASKED = RECOVERY, Role.TRUSTED, Lane.CONTROL, Shape.UNARY
+_ASKED = RECOVERY, Role.TRUSTED, Priority.CONTROL, CallType.UNARY
 REMAINS = Method("groups.remains", RemainsRequest, AllRemains, *_ASKED, early=True)
 NEXT_EPOCH = Method("groups.next-epoch", NextEpoch, InEpoch, *_ASKED, early=True)
 

@@ -38,10 +38,10 @@ from mesh.loop.sleep import Sleep
 from mesh.machine import ASLEEP
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
 NOTICE: Method[Notice, None] = Method(
-    "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE
+    "groups.notice", Notice, None, LIVENESS, Role.TRUSTED, Priority.CONSENSUS, CallType.NOTICE
 )
 
 REST_AFTER_S = 10.0

@@ -20,7 +20,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, RefusedError
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
 ASK_S = 3.0
 
@@ -78,12 +78,14 @@ class Opened:
 
 
 POSITION = Method(
-    "ledger.position", PositionRequest, Survivor, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.position", PositionRequest, Survivor, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 ANNOUNCE = Method(
-    "ledger.announce-epoch", Announcement, Announced, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.announce-epoch", Announcement, Announced, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
-OPEN = Method("ledger.open-epoch", OpenRequest, Opened, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
+OPEN = Method(
+    "ledger.open-epoch", OpenRequest, Opened, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+)
 
 
 class Recovery:

@@ -43,13 +43,20 @@ from mesh.loop.clock import reader
 from mesh.loop.driver import Driver
 from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Caller, Lane, Method, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority
 
 PROPOSE = Method(
-    "ledger.proposals", ProposeRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.proposals",
+    ProposeRequests,
+    ProposeAnswers,
+    LEDGER,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    early=True,
 )
 RELAY = Method(
-    "ledger.relay", RelayedRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.relay", RelayedRequests, ProposeAnswers, LEDGER, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
 Give = Callable[[Sequence[Answer]], None]

@@ -19,7 +19,7 @@ from mesh.errors import FreecloudError, NoQuorumError
 from mesh.link.mux_events import ANSWERING_S
 from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Caller, Lane, Method, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority
 
 GIVEN_UP = -1
 """Sentinel for a shared read-index request whose owner was cancelled. One of the other waiters then repeats it."""
@@ -50,7 +50,14 @@ class ReadIndexAnswer:
 
 
 READ_INDEX = Method(
-    "ledger.read-index", ReadIndexRequest, ReadIndexAnswer, LEDGER, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.read-index",
+    ReadIndexRequest,
+    ReadIndexAnswer,
+    LEDGER,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    early=True,
 )
 
 

@@ -29,10 +29,10 @@ from mesh.loop.sleep import Sleep
 from mesh.machine import ASLEEP
 from mesh.names import NodeId, Role
 from mesh.peers.peers import LinkClosed, Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
 MESSAGE: Method[Envelope, None] = Method(
-    "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Lane.CONSENSUS, Shape.NOTICE
+    "consensus.message", Envelope, None, RAFT, Role.TRUSTED, Priority.CONSENSUS, CallType.NOTICE
 )
 
 ROUND_TRIP_S_MAX = 0.5

@@ -11,10 +11,12 @@ from consensus.replica.pull import PULL, STALE_S, Piece, PieceRequest, Pull, Pul
 from mesh.errors import FreecloudError
 from mesh.names import Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
-PULL_LOG = Method("ledger.pull", PullRequest, PullAnswer, PULL, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
-PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Lane.BULK, Shape.UNARY, early=True)
+PULL_LOG = Method(
+    "ledger.pull", PullRequest, PullAnswer, PULL, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+)
+PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Priority.BULK, CallType.UNARY, early=True)
 
 
 class Pulls:

@@ -16,7 +16,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
 from mesh.names import Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
 SUCCESSION = Codec()
@@ -38,7 +38,7 @@ class HandedOver:
 
 
 HAND_OVER = Method(
-    "ledger.hand-over", HandOver, HandedOver, SUCCESSION, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True
+    "ledger.hand-over", HandOver, HandedOver, SUCCESSION, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )
 
 

@@ -19,7 +19,7 @@ from mesh.errors import FreecloudError
 from mesh.loop.clock import boottime
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 
 ASK_S = 1.0
@@ -42,7 +42,9 @@ class ClockTime:
     wall_ms: int
 
 
-READ_CLOCK = Method("clock.read", ReadClock, ClockTime, CLOCK, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
+READ_CLOCK = Method(
+    "clock.read", ReadClock, ClockTime, CLOCK, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+)
 
 
 class LeadersClock:

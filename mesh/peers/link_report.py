@@ -14,7 +14,7 @@ from mesh.errors import UnreachableError
 from mesh.names import NodeId, Role
 from mesh.peers.path_status import TEXT_BYTES_MAX, PeerPath
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.transports.address import URLS_LEVEL
 from mesh.versioned import Codec, Limits
 
@@ -47,7 +47,9 @@ class LinkReport:
     links: tuple[OpenLink, ...]
 
 
-LIST_LINKS = Method("links.list", ListLinks, LinkReport, CODEC, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
+LIST_LINKS = Method(
+    "links.list", ListLinks, LinkReport, CODEC, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+)
 
 
 PATHS_LEVEL = URLS_LEVEL
@@ -76,7 +78,9 @@ class PathReport:
     paths: tuple[PeerPath, ...]
 
 
-LIST_PATHS = Method("links.paths", ListPaths, PathReport, PATHS, Role.TRUSTED, Lane.CONTROL, Shape.UNARY, early=True)
+LIST_PATHS = Method(
+    "links.paths", ListPaths, PathReport, PATHS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
+)
 
 
 def own_paths(peers: Peers) -> PathReport:

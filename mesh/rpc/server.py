@@ -24,10 +24,10 @@ from mesh.errors import LIMIT, DeadlineError, FreecloudError, ProtocolError, Ref
 from mesh.link.link_streams import MuxStream, StreamBroken
 from mesh.link.methods import ANSWER, FAILURE, RPC, Call, OpenTunnel, RequestT, ResponseT, deadline_in, failure_of
 from mesh.link.methods import Caller as Caller
-from mesh.link.methods import CallType as Shape
+from mesh.link.methods import CallType as CallType
 from mesh.link.methods import Method as Method
 from mesh.link.mux_events import ResetReason
-from mesh.link.priorities import Priority as Lane
+from mesh.link.priorities import Priority as Priority
 from mesh.link.unary import UnaryCalls, UnaryRequest
 from mesh.loop.future import OneShotFuture
 from mesh.names import NodeId, Role
@@ -108,7 +108,7 @@ class RpcServer:
             handler: Must not block. It either raises a `FreecloudError`, or passes the response to its third argument
                 exactly once, now or later, even if the caller has stopped waiting.
         """
-        if not method.early or method.shape is not Shape.UNARY:
+        if not method.early or method.shape is not CallType.UNARY:
             raise AssertionError(f"{method.name} cannot be answered promptly")
 
         async def wait(caller: Caller, request: RequestT) -> ResponseT:
@@ -155,7 +155,7 @@ class RpcServer:
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> ResponseT:
         """Handle a unary call from this node to itself."""
-        _, handler = self._admit(trust, caller, method.name, Shape.UNARY)
+        _, handler = self._admit(trust, caller, method.name, CallType.UNARY)
         with trio.move_on_at(caller.deadline):
             try:
                 return cast(ResponseT, await handler(caller, request))
@@ -167,7 +167,7 @@ class RpcServer:
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> AsyncGenerator[ResponseT, None]:
         """Handle a streaming call from this node to itself."""
-        _, handler = self._admit(trust, caller, method.name, Shape.STREAM)
+        _, handler = self._admit(trust, caller, method.name, CallType.STREAM)
         return told(cast(AsyncGenerator[ResponseT, None], handler(caller, request)))
 
     async def serve_tunnel_here(
@@ -211,16 +211,16 @@ class RpcServer:
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> None:
         """Handle a one-way message from this node to itself."""
-        _, handler = self._admit(trust, caller, method.name, Shape.NOTICE)
+        _, handler = self._admit(trust, caller, method.name, CallType.NOTICE)
         handler(caller, request)
 
     # Remote calls.
 
-    def take_notice(self, trust: TrustStore, caller: Caller, lane: Lane, payload: bytes) -> None:
+    def take_notice(self, trust: TrustStore, caller: Caller, lane: Priority, payload: bytes) -> None:
         """Handle a one-way message. An unauthorized or malformed message is dropped and counted."""
         name = payload[1 : 1 + payload[0]].decode("utf-8", "replace")
         try:
-            method, handler = self._admit(trust, caller, name, Shape.NOTICE)
+            method, handler = self._admit(trust, caller, name, CallType.NOTICE)
             if method.lane is not lane:
                 raise ProtocolError(f"{name} was sent with the wrong priority")
             request = method.decode_notice(payload)
@@ -277,7 +277,7 @@ class RpcServer:
         return None
 
     def _read_question(self, trust: TrustStore, caller: Caller, question: UnaryRequest) -> tuple[Method[Any, Any], Any]:
-        method, _ = self._admit(trust, caller, question.method, Shape.UNARY)
+        method, _ = self._admit(trust, caller, question.method, CallType.UNARY)
         if method.lane is not question.lane:
             raise ProtocolError(f"{method.name} was called with the wrong priority")
         return method, method.codec.decode(question.request, method.request)
@@ -330,7 +330,7 @@ class RpcServer:
                 if name not in self._methods:
                     await self._complete.wait()
                 method, handler = self._admit(trust, caller, name, None)
-                if method.lane is not stream.lane or method.shape is Shape.NOTICE:
+                if method.lane is not stream.lane or method.shape is CallType.NOTICE:
                     raise ProtocolError(f"{name} was called with the wrong priority or call type")
                 payload = await stream.receive(method.message_bytes_max)
                 if payload is None:
@@ -338,7 +338,7 @@ class RpcServer:
                 request = method.decode_request(payload)
                 if self._keep_up is not None and not method.early:
                     await self._keep_up(caller)
-                if method.shape is Shape.UNARY:
+                if method.shape is CallType.UNARY:
                     scope.deadline = min(deadline, trio.current_time() + UNARY_S_MAX)
                     answer = await handler(caller, request)
                     await stream.send(ANSWER + method.codec.encode(answer), end=True)
@@ -397,7 +397,7 @@ class RpcServer:
             await stream.send(self._failure(error), end=True)
 
     def _admit(
-        self, trust: TrustStore, caller: Caller, name: str, shape: Shape | None
+        self, trust: TrustStore, caller: Caller, name: str, shape: CallType | None
     ) -> tuple[Method[Any, Any], Handler]:
         entry = self._methods.get(name)
         if entry is None or (shape is not None and entry[0].shape is not shape):

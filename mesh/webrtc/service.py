@@ -13,7 +13,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import RefusedError, UnreachableError
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.transports.stream import Stream
 from mesh.versioned import Codec, Limits
 
@@ -58,8 +58,8 @@ class Description:
     sdp: str
 
 
-CHECK = Method("webrtc.check", Network, Network, CODEC, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
-CONNECT = Method("webrtc.connect", Description, Description, CODEC, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+CHECK = Method("webrtc.check", Network, Network, CODEC, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+CONNECT = Method("webrtc.connect", Description, Description, CODEC, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class WebRtc:

@@ -14,7 +14,7 @@ from mesh.errors import DamagedError, FreecloudError, UnavailableError
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 
@@ -54,8 +54,8 @@ class BundleKept:
     bundle: str
 
 
-FETCH = Method("bundle.fetch", FetchBundle, BundlePiece, BUNDLES, Role.TRUSTED, Priority.BULK, Shape.STREAM)
-KEEP = Method("bundle.keep", KeepBundle, BundleKept, BUNDLES, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+FETCH = Method("bundle.fetch", FetchBundle, BundlePiece, BUNDLES, Role.TRUSTED, Priority.BULK, CallType.STREAM)
+KEEP = Method("bundle.keep", KeepBundle, BundleKept, BUNDLES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class BundleFetcher:

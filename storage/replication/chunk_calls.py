@@ -9,7 +9,7 @@ from __future__ import annotations
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from storage.chunks.chunks import CHUNK_BYTES
 
@@ -120,13 +120,20 @@ class NodeDebts:
     left_s: float | None  # at its pace so far; None: it has none yet, or does not get on
 
 
-KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, Shape.UNARY)
-LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Priority.BULK, Shape.UNARY)
-VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, Shape.UNARY)
+KEEP = Method("chunks.keep", KeepChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+LEAVE = Method("chunks.leave", KeepChunk, ChunkTaken, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
+VOUCH = Method("chunks.vouch", FetchChunk, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY)
 FETCH = Method(
-    "chunks.fetch", FetchChunk, ChunkContent, CHUNKS, Role.TRUSTED, Priority.BULK, Shape.UNARY, answers_at_length=True
+    "chunks.fetch",
+    FetchChunk,
+    ChunkContent,
+    CHUNKS,
+    Role.TRUSTED,
+    Priority.BULK,
+    CallType.UNARY,
+    answers_at_length=True,
 )
-ASK = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
-LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
-UPLOADS = Method("chunks.uploads", AskUploads, OldestUpload, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
-DEBTS = Method("chunks.debts", AskDebts, NodeDebts, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+ASK = Method("chunks.ask", AskChunks, ChunksHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+LIST = Method("chunks.list", ListChunks, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+UPLOADS = Method("chunks.uploads", AskUploads, OldestUpload, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+DEBTS = Method("chunks.debts", AskDebts, NodeDebts, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)

@@ -11,7 +11,7 @@ from blake3 import blake3
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from storage.replication.chunk_calls import CHUNKS, ChunkContent, ChunkKept, ChunkNames, FetchChunk
 
 NONCE_BYTES = 32
@@ -63,7 +63,7 @@ def proof_of(sealed: bytes, asked: ProveChunk) -> bytes:
 
 
 GUEST_KEEP = Method(
-    "guest.keep", KeepForOthers, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, Shape.UNARY, for_guests=True
+    "guest.keep", KeepForOthers, ChunkKept, CHUNKS, Role.TRUSTED, Priority.BULK, CallType.UNARY, for_guests=True
 )
 GUEST_FETCH = Method(
     "guest.fetch",
@@ -72,21 +72,21 @@ GUEST_FETCH = Method(
     CHUNKS,
     Role.TRUSTED,
     Priority.BULK,
-    Shape.UNARY,
+    CallType.UNARY,
     for_guests=True,
     answers_at_length=True,
 )
 GUEST_ASK = Method(
-    "guest.ask", Named, SaidToBeHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "guest.ask", Named, SaidToBeHeld, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
 GUEST_LIST = Method(
-    "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "guest.list", FetchChunk, ChunkNames, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
 """The names after this one, which need not be there; b"" for the first ones."""
 
 GUEST_DROP = Method(
-    "guest.drop", Named, ChunkKept, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "guest.drop", Named, ChunkKept, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
 GUEST_PROVE = Method(
-    "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "guest.prove", ProveChunk, ChunkProof, CHUNKS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )

@@ -33,7 +33,7 @@ from gossip.service import PUSH_PULL
 from mesh.errors import FreecloudError, RefusedError, UnreachableError
 from mesh.names import NodeId, Role
 from mesh.peers.join import join
-from mesh.rpc.server import Lane, Method, Shape
+from mesh.rpc.server import CallType, Method, Priority
 from mesh.security.identity import Identity, _self_signed, _to_pem
 from mesh.security.invite import decode_token
 from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
@@ -46,7 +46,7 @@ from tests.unit.mesh.nodes import next_event, soon
 
 pytestmark = pytest.mark.soak
 
-UNDECLARED = Method("ledger.give-me-all", Rumour, Rumour, GOSSIP, Role.ANYONE, Lane.CONTROL, Shape.UNARY)
+UNDECLARED = Method("ledger.give-me-all", Rumour, Rumour, GOSSIP, Role.ANYONE, Priority.CONTROL, CallType.UNARY)
 
 FOUR_BILLION = b"\xdd\xff\xff\xff\xff"
 """The beginning of a list of so many, in msgpack."""

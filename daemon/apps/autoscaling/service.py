@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, MissingError
 from mesh.names import Role
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.versioned import Codec
 from scheduler.manifest.manifest import Autoscaling, decode_manifest
 
@@ -30,7 +30,7 @@ class Envelope:
     payload: bytes
 
 
-CALL_LEADER = Method("autoscale.call", Envelope, Envelope, ENVELOPE, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
+CALL_LEADER = Method("autoscale.call", Envelope, Envelope, ENVELOPE, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class AutoscalingService:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ class Check:
     schedule: str  # in JSON
 
 
-CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+CHECK = Method("backup.check", Check, Check, BACKUP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class BackupScheduler:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Caller, Method, Shape
+from mesh.rpc.server import Caller, CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.ingress.demand import Demand
 from scheduler.ingress.ingress import Ingress
@@ -38,7 +38,7 @@ class DemandCounted:
 
 
 REPORT_DEMAND = Method(
-    "gateway.demand", DemandReport, DemandCounted, DEMAND, Role.MEMBER, Priority.CONTROL, Shape.UNARY
+    "gateway.demand", DemandReport, DemandCounted, DEMAND, Role.MEMBER, Priority.CONTROL, CallType.UNARY
 )
 
 

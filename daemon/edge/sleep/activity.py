@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 
 ACTIVITY = Codec(Limits(total_bytes_max=256, text_bytes_max=64, bytes_max=0, items_max=8))
@@ -35,6 +35,6 @@ AWAIT_ACTIVITY = Method(
     ACTIVITY,
     Role.TRUSTED,
     Priority.CONTROL,
-    Shape.UNARY,
+    CallType.UNARY,
     for_guests=True,
 )

@@ -11,7 +11,7 @@ from dataclasses import field
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.transfer import BUNDLES, BundlePiece, FetchBundle
 from scheduler.manifest.manifest import add_stop
@@ -82,17 +82,17 @@ OFFER_ORDERS = Method(
     DELIVERY,
     Role.TRUSTED,
     Priority.CONTROL,
-    Shape.UNARY,
+    CallType.UNARY,
     for_guests=True,
 )
 """The response is the version that the untrusted node has afterwards."""
 
 FETCH_ORDERS = Method(
-    "untrusted.fetch-orders", OrdersVersion, OrdersPiece, DELIVERY, Role.MEMBER, Priority.BULK, Shape.STREAM
+    "untrusted.fetch-orders", OrdersVersion, OrdersPiece, DELIVERY, Role.MEMBER, Priority.BULK, CallType.STREAM
 )
 """Answered once for each offer, and only to the node that it was made to."""
 
 FETCH_BUNDLE = Method(
-    "untrusted.fetch-bundle", FetchBundle, BundlePiece, BUNDLES, Role.MEMBER, Priority.BULK, Shape.STREAM
+    "untrusted.fetch-bundle", FetchBundle, BundlePiece, BUNDLES, Role.MEMBER, Priority.BULK, CallType.STREAM
 )
 """Answered only for the source of a replica that is assigned to the caller."""

@@ -28,7 +28,7 @@ from mesh.names import NodeId, Role
 from mesh.peers.dialer import DIAL_S
 from mesh.peers.join import LEVEL_MAX
 from mesh.peers.peers import LinkClosed, LinkOpened, Peers
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.security.validation import ADDRESSES_MAX
 from mesh.transports.address import parse_address
 from mesh.versioned import Codec, Limits
@@ -74,7 +74,7 @@ class Introduced:
 
 
 INTRODUCE = Method(
-    "guest.introduce", Introduce, Introduced, GUESTS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "guest.introduce", Introduce, Introduced, GUESTS, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, for_guests=True
 )
 
 
@@ -97,7 +97,7 @@ STARTED_WITH = Method(
     GUESTS,
     Role.TRUSTED,
     Priority.CONTROL,
-    Shape.UNARY,
+    CallType.UNARY,
     for_guests=True,
 )
 

@@ -20,7 +20,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ProtocolError
 from mesh.link.priorities import Priority
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX
 from scheduler.runtimes.logs import escape_controls
@@ -82,7 +82,14 @@ class AwaitReport:
 
 
 AWAIT_REPORT = Method(
-    "untrusted.await-report", AwaitReport, Report, REPORTS, Role.TRUSTED, Priority.CONTROL, Shape.UNARY, for_guests=True
+    "untrusted.await-report",
+    AwaitReport,
+    Report,
+    REPORTS,
+    Role.TRUSTED,
+    Priority.CONTROL,
+    CallType.UNARY,
+    for_guests=True,
 )
 """Answered by the untrusted node, and by a trusted node that gets its reports first-hand."""
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class Counts:
     document: str = ""  # in the response: a JSON array of `PurgeCounts`
 
 
-COUNTS = Method("cdn.counts", Counts, Counts, CDN, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+COUNTS = Method("cdn.counts", Counts, Counts, CDN, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class Cdn:

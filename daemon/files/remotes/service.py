@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 from storage.chunks.chunks import CHUNK_BYTES
 
@@ -41,7 +41,7 @@ class RemoteAnswer:
     content: bytes  # a chunk, or a `RemoteProgress` in JSON
 
 
-REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+REPORT = Method("remotes.report", RemoteRequest, RemoteAnswer, REMOTES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 FETCH = Method(
     "remotes.fetch",
     RemoteRequest,
@@ -49,7 +49,7 @@ FETCH = Method(
     REMOTES,
     Role.TRUSTED,
     Priority.BULK,
-    Shape.UNARY,
+    CallType.UNARY,
     answers_at_length=True,
 )
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.versioned import Codec, Limits
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class NodeReport:
     rows: str  # a JSON array of documents
 
 
-REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Priority.CONTROL, Shape.UNARY)
+REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
 class Exports:

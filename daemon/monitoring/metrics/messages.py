@@ -6,7 +6,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import UsageError
 from mesh.link.priorities import Priority
 from mesh.names import Role
-from mesh.rpc.server import Method, Shape
+from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 
 STEPS_MAX = 401
@@ -40,8 +40,8 @@ class Columns:
     columns: tuple[tuple[tuple[str, str, str, str], bytes], ...]  # a key, and a little-endian double or NaN per step
 
 
-READ_HISTORY = Method("metrics.history", Selection, Columns, METRICS, Role.TRUSTED, Priority.BULK, Shape.STREAM)
-READ_CURRENT = Method("metrics.current", Selection, Columns, METRICS, Role.TRUSTED, Priority.CONTROL, Shape.STREAM)
+READ_HISTORY = Method("metrics.history", Selection, Columns, METRICS, Role.TRUSTED, Priority.BULK, CallType.STREAM)
+READ_CURRENT = Method("metrics.current", Selection, Columns, METRICS, Role.TRUSTED, Priority.CONTROL, CallType.STREAM)
 
 
 class TooManySeries(UsageError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mesh.names import Role
-from mesh.rpc.server import Lane, Method, Shape
+from mesh.rpc.server import CallType, Method, Priority
 from mesh.versioned import Codec
 
 TEST = Codec()
@@ -23,10 +23,10 @@ class Bytes:
     payload: bytes
 
 
-ECHO = Method("test.echo", Text, Text, TEST, Role.MEMBER, Lane.CONTROL, Shape.UNARY)
-TRUSTED_ECHO = Method("test.trusted", Text, Text, TEST, Role.TRUSTED, Lane.CONTROL, Shape.UNARY)
-VOTER_ECHO = Method("test.voter", Text, Text, TEST, Role.VOTER, Lane.CONTROL, Shape.UNARY)
-COUNT = Method("test.count", Text, Text, TEST, Role.MEMBER, Lane.BULK, Shape.STREAM)
-LARGE = Method("test.large", Bytes, Bytes, TEST, Role.MEMBER, Lane.BULK, Shape.UNARY)
-BEAT = Method("test.beat", Text, None, TEST, Role.MEMBER, Lane.CONSENSUS, Shape.NOTICE)
-VOTER_BEAT = Method("test.voter-beat", Text, None, TEST, Role.VOTER, Lane.CONSENSUS, Shape.NOTICE)
+ECHO = Method("test.echo", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY)
+TRUSTED_ECHO = Method("test.trusted", Text, Text, TEST, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+VOTER_ECHO = Method("test.voter", Text, Text, TEST, Role.VOTER, Priority.CONTROL, CallType.UNARY)
+COUNT = Method("test.count", Text, Text, TEST, Role.MEMBER, Priority.BULK, CallType.STREAM)
+LARGE = Method("test.large", Bytes, Bytes, TEST, Role.MEMBER, Priority.BULK, CallType.UNARY)
+BEAT = Method("test.beat", Text, None, TEST, Role.MEMBER, Priority.CONSENSUS, CallType.NOTICE)
+VOTER_BEAT = Method("test.voter-beat", Text, None, TEST, Role.VOTER, Priority.CONSENSUS, CallType.NOTICE)

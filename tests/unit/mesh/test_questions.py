@@ -19,11 +19,11 @@ from mesh.loop.batch import Batch
 from mesh.loop.dedicated_thread import DedicatedThread
 from mesh.names import Role
 from mesh.rpc.client import call_on
-from mesh.rpc.server import Caller, Shape
+from mesh.rpc.server import Caller, CallType
 from tests.unit.mesh.methods import BEAT, ECHO, TEST, Text
 from tests.unit.mesh.test_link import End, echo, ended, hang, link_pair
 
-PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, Shape.UNARY, early=True)
+PROMPT = Method("test.prompt", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
 SIZES = [0, 10, QUESTION_BYTES_MAX - 100, ANSWER_BYTES_MAX, QUESTION_BYTES_MAX + 300, 60_000]
 
 

@@ -12,7 +12,7 @@ import trio
 
 from mesh.errors import RefusedError
 from mesh.names import NodeId, Role
-from mesh.rpc.server import Caller, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, RpcServer
 from mesh.rpc.tunnel import Tunnel, local_tunnel
 from mesh.security.trust import TrustedPeer, TrustStore
 from tests.tools.declared import methods, tunnels
@@ -88,7 +88,7 @@ def register(server: RpcServer, method: Method[Any, Any], asked: list[str]) -> N
     async def stream(caller: Caller, request: Any) -> Any:
         yield take(caller, request)
 
-    handlers: dict[Shape, Any] = {Shape.UNARY: unary, Shape.STREAM: stream, Shape.NOTICE: take}
+    handlers: dict[CallType, Any] = {CallType.UNARY: unary, CallType.STREAM: stream, CallType.NOTICE: take}
     if method.name == "ledger.proposals":
         server.register_prompt(method, lambda caller, request, give: give(take(caller, request)))
     else:
@@ -110,7 +110,7 @@ async def test_no_way_over_the_wire_leads_past_the_role(caller: str, tmp_path: P
             may = method in known and caller in ENOUGH[method.role]
             request = example_of(method.request, method.codec)
             assert ways.link.notify(method.lane, method.encode_notice(request))  # the question comes behind it
-            served = int(may and method.shape is Shape.NOTICE)
+            served = int(may and method.shape is CallType.NOTICE)
             for way in WAYS:
                 code = await ways.ask(way, method, method.codec.encode(request))
                 assert (code == "") == is_meant(way, method) if may else code == "refused", (method.name, way, code)
@@ -129,12 +129,12 @@ async def test_a_method_is_refused_to_whoever_is_too_little(name: str, caller: s
     trust, who = trust_of(caller), Caller(NodeId("caller"), inf)
     try:
         match method.shape:
-            case Shape.UNARY:
+            case CallType.UNARY:
                 await server.call_here(trust, who, method, None)
-            case Shape.STREAM:
+            case CallType.STREAM:
                 async for _ in server.stream_here(trust, who, method, None):
                     break
-            case Shape.NOTICE:
+            case CallType.NOTICE:
                 await trio.lowlevel.checkpoint()
                 server.notice_here(trust, who, method, None)
     except RefusedError:
@@ -171,6 +171,6 @@ async def test_a_tunnel_is_refused_to_whoever_is_too_little_and_so_is_one_of_no_
 async def test_a_method_that_nobody_registered_is_refused_like_one_that_is_not_allowed() -> None:
     server, who = RpcServer(), Caller(NodeId("caller"), inf)
     for method in METHODS.values():
-        if method.shape is Shape.UNARY:
+        if method.shape is CallType.UNARY:
             with pytest.raises(RefusedError):
                 await server.call_here(trust_of("voter"), who, method, None)

@@ -24,7 +24,7 @@ from mesh.errors import (
 )
 from mesh.link.methods import HEARD_MAX, SHORT_BYTES
 from mesh.names import Role
-from mesh.rpc.server import Caller, Lane, Method, RpcServer, Shape
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.rpc.tunnel import Tunnel
 from tests.unit.mesh.methods import (
     BEAT,
@@ -395,7 +395,7 @@ def test_a_method_is_registered_once_and_a_notice_has_no_answer() -> None:
         server.register(ECHO, echo)
     assert server.methods() == (ECHO,)
     with pytest.raises(AssertionError):
-        Method("test.wrong", Text, Text, TEST, Role.MEMBER, Lane.CONTROL, Shape.NOTICE)
+        Method("test.wrong", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.NOTICE)
 
 
 async def shout(caller: Caller, header: bytes, tunnel: Tunnel) -> None:
@@ -528,7 +528,7 @@ async def test_a_node_that_knows_less_than_its_caller_catches_up_before_it_answe
         asked.set()
         await caught_up.wait()
 
-    early = Method("test.early", Text, Text, TEST, Role.MEMBER, Lane.CONTROL, Shape.UNARY, early=True)
+    early = Method("test.early", Text, Text, TEST, Role.MEMBER, Priority.CONTROL, CallType.UNARY, early=True)
     second = Node(second.identity, server=RpcServer(keep_up=keep_up))
     second.server.register(ECHO, echo)
     second.server.register(early, echo)

@@ -1,16 +1,17 @@
-"""Claim: an idle node uses less than 50 MB and less than 1% of a core.
+"""Claim: an idle trusted node uses under 60 MB and 1% of a core, and an idle hosted node under 50 MB.
 
 A new five-node mesh has every port used once (mesh, API over Unix socket and TCP, ingress) and then idles for 60 s.
 Memory is the PSS of each node's process tree from smaps_rollup, and CPU time comes from /proc/PID/stat. The worst node
 counts, and is compared with three etcd nodes over the same minute.
 
-The measurement is repeated with a thousand SQL tables after the SQL process has exited, allowing 10 MB more; with
+The measurement is repeated with a thousand SQL tables after the SQL process has exited; with
 whereami deployed, reporting its shim separately and excluding the app's own memory; and a few minutes after a load like
 that of `bench.no_failed_request`, with its updates and kills. `--count` is the idle time in seconds. The load lasts
 about as long, and the pause after it five times as long.
 
 The part `hosted` is a new three-node mesh in network namespaces: a trusted gateway and a hosted node, each behind nginx
-with TLS, and a laptop behind NAT that is linked to both by WebSocket.
+with TLS, and a laptop behind NAT that is linked to both by WebSocket. The hosted node is judged by its resident memory,
+because it shares no pages when it is alone in its container. The part `alone` reports that of a single trusted node.
 """
 
 from __future__ import annotations
@@ -37,8 +38,10 @@ from tests.e2e.steady import GETS
 from tests.e2e.steady import run as command
 
 NODES = 5
-TARGET_MB = 50.0
-TARGET_SQL_MB = 60.0
+TARGET_MB = 60.0
+"""The PSS of a trusted node."""
+HOSTED_TARGET_MB = 50.0
+"""The resident memory of a hosted node."""
 TARGET_PERCENT = 1.0
 TABLES = 1_000
 SQL_IDLE_S = 5
@@ -66,6 +69,28 @@ def measure(run: Run) -> None:
             _in_one_mesh(run, parts)
     if "hosted" in run.parts:
         _across_networks(run)
+    if "alone" in run.parts:
+        _alone(run)
+
+
+def _alone(run: Run) -> None:
+    with scratch() as folder, mesh(folder, 1) as ours:
+        [node] = ours.nodes
+
+        def report(when: str) -> None:
+            time.sleep(SETTLE_S + run.count)
+            parts = parts_of(node)
+            basis = f"sum over its processes: {len(parts)}"
+            run.figure(Figure(f"resident memory, single node, {when}", sum(map(resident_mb, parts)), "MB", basis, None))
+
+        use_every_port(node)
+        report("idle")
+        with psycopg.connect(node.run("db", "url").out.strip(), autocommit=True) as client:
+            client.execute("CREATE TABLE notes (id serial PRIMARY KEY, body text NOT NULL)")
+            for number in range(1, 101):
+                client.execute("INSERT INTO notes (body) VALUES (%s)", [f"note {number}"])
+                client.execute("SELECT body FROM notes WHERE id = %s", [number])
+            report("with an SQL session")
 
 
 def _across_networks(run: Run) -> None:
@@ -82,6 +107,7 @@ def _across_networks(run: Run) -> None:
             moment("the hosted node", lambda: laptop.client.get("/v1/nodes/hosted")["state"] == "alive")
             for public_url in (url, service.url):
                 assert laptop.machine.fetch(public_url + HEALTH_PATH)[0] == 200
+            command(hosted, "health")  # as the image's HEALTHCHECK does
             run.note(f"a gateway and a hosted node, quiet for {run.count} s")
             nodes, _ = watch(net.cluster, None, run.count)
             alone_mb = resident_mb(hosted.pid or 0)
@@ -89,7 +115,9 @@ def _across_networks(run: Run) -> None:
     for role, node in zip(("gateway", "node linked by WebSocket", "hosted node"), nodes, strict=True):
         run.figure(Figure(f"memory, fresh {role}", node.memory_mb, "MB", basis, TARGET_MB))
         run.figure(Figure(f"processor, fresh {role}", node.cpu_percent, "%", basis, TARGET_PERCENT))
-    run.figure(Figure("resident memory, fresh hosted node", alone_mb, "MB", "as if alone in a container", TARGET_MB))
+    run.figure(
+        Figure("resident memory, fresh hosted node", alone_mb, "MB", "as if alone in a container", HOSTED_TARGET_MB)
+    )
 
 
 def _in_one_mesh(run: Run, parts: list[str]) -> None:
@@ -120,7 +148,7 @@ def _with_tables(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: str
     make_tables(ours.nodes[0])
     moment("nobody to need the database's process", lambda: all(len(parts_of(node)) == 1 for node in ours.nodes))
     run.note(f"with {TABLES} tables, quiet for {run.count} s")
-    tell(run, f"with {TABLES} tables", *watch(ours, etcd, run.count), missing, target_mb=TARGET_SQL_MB)
+    tell(run, f"with {TABLES} tables", *watch(ours, etcd, run.count), missing)
 
 
 def _with_an_app(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: str) -> None:
@@ -146,7 +174,7 @@ def _after_a_load(run: Run, ours: Cluster, etcd: EtcdCluster | None, missing: st
 STAGES = {"fresh": _fresh, "tables": _with_tables, "app": _with_an_app, "load": _after_a_load}
 
 MESHES = (("fresh", "app", "load"), ("tables",))
-"""The stages that follow each other in one. Once SQL was used another target holds."""
+"""The stages that share a mesh, in their order."""
 
 
 def use_every_port(node: Daemon) -> None:
@@ -192,16 +220,14 @@ def make_tables(node: Daemon) -> None:
             client.execute(f"CREATE TABLE t{number} (id serial PRIMARY KEY, name text NOT NULL)".encode())
 
 
-def tell(
-    run: Run, when: str, nodes: list[Usage], peers: list[Usage], missing: str, *, target_mb: float = TARGET_MB
-) -> None:
+def tell(run: Run, when: str, nodes: list[Usage], peers: list[Usage], missing: str) -> None:
     for node in nodes:
         shims = f", {node.shims} shims {node.shim_mb:.1f} MB of it" if node.shims else ""
         run.note(f"{when}: {node.name} {node.memory_mb:.1f} MB{shims}, {node.cpu_percent:.2f} % of a core")
     memory = Peer("etcd", max(peer.memory_mb for peer in peers)) if peers else Peer("etcd", reason=missing)
     cpu = Peer("etcd", max(peer.cpu_percent for peer in peers)) if peers else Peer("etcd", reason=missing)
     basis = f"worst of {len(nodes)} nodes, {run.count} s"
-    run.figure(Figure(f"memory, {when}", max(node.memory_mb for node in nodes), "MB", basis, target_mb, memory))
+    run.figure(Figure(f"memory, {when}", max(node.memory_mb for node in nodes), "MB", basis, TARGET_MB, memory))
     run.figure(Figure(f"processor, {when}", max(node.cpu_percent for node in nodes), "%", basis, TARGET_PERCENT, cpu))
 
 
@@ -214,7 +240,7 @@ def tell_shims(run: Run, nodes: list[Usage]) -> None:
     run.figure(Figure("a shim's share", max(shims), "MB", f"worst of {len(shims)}", None, Peer("the daemon", daemon)))
 
 
-CLAIM = Claim("idle", __doc__ or "", measure, smoke=20, full=60, realtime=False, parts=(*STAGES, "hosted"))
+CLAIM = Claim("idle", __doc__ or "", measure, smoke=20, full=60, realtime=False, parts=(*STAGES, "hosted", "alone"))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -23,6 +23,7 @@ from gossip.outbox import Exchange, Output, ProbeByStream, Send
 from gossip.profiles import LAN, LINKED_UP_TO, Profile
 from gossip.record import NodeRecord
 from gossip.routes import LINK
+from gossip.stream_probe import STREAM_PROBE
 from gossip.swim import Swim
 from gossip.view import MemberView, SwimStatistics
 from gossip.watchers import Watchers
@@ -35,17 +36,6 @@ from mesh.peers.peers import LinkClosed, LinkOpened, LinksLagged, Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 from mesh.security.identity import Identity, verify_signature
 
-STREAM_PROBE = Method(
-    "gossip.stream-probe",
-    StreamProbe,
-    StreamAnswer,
-    GOSSIP,
-    Role.MEMBER,
-    Priority.CONTROL,
-    CallType.UNARY,
-    early=True,
-    for_guests=True,
-)
 PUSH_PULL = Method(
     "gossip.push-pull", PushPull, PushPullReply, GOSSIP, Role.TRUSTED, Priority.CONTROL, CallType.UNARY, early=True
 )

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger_state import LedgerState
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, Kind, UsageError
 from mesh.link.priorities import Priority
@@ -24,6 +24,10 @@ from scheduler.log_cursor import Cursor
 from scheduler.runtimes.logs import LogPosition, LogRecord, log_path, logged_replicas, read_on, tail_start
 from scheduler.runtimes.messages import RUNTIME, LogLine, LogLines, LogsRequest
 from scheduler.untrusted_output import LogCheck, printable_error
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+
 
 LINES_MAX = 10_000
 TAIL_BYTES_MAX = 4 * 1024 * 1024

@@ -24,6 +24,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.retention import needed_bundles
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.app_secrets import with_pending_secrets
 from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
@@ -396,12 +397,6 @@ class Scheduler:
 
     def _debt_text(self) -> str:
         return "the source is stored on only one node; it will be copied as soon as another node is available"
-
-
-def needed_bundles(apps: Mapping[str, App], releases: Mapping[tuple[str, int], Release]) -> frozenset[str]:
-    """The sources of current releases, and of those that a failed rollout would return to."""
-    numbers = {(app.name, number) for app in apps.values() for number in (app.current, app.previous_stable)}
-    return frozenset(releases[key].bundle for key in numbers if key in releases)
 
 
 def holders_first(

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.ledger.ledger_state import LedgerState
+from typing import TYPE_CHECKING
+
 from consensus.ledger.records import App, ReleaseState
 from mesh.errors import MissingError, RefusedError
 from scheduler.manifest.manifest import DATABASE, ENGINE, Manifest, decode_manifest
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
 
 
 def check_shared_database(state: LedgerState, manifest: Manifest) -> None:

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
-from consensus.ledger.ledger_state import LedgerState
 from mesh.errors import FreecloudError, ProtocolError, rebuild
 from mesh.names import NodeId
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.trust import may_run, takes_orders
 from scheduler.runtimes.logs import STREAMS, escape_controls
 from scheduler.runtimes.messages import LogLine, LogLines, LogsRequest
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+
 
 AT_MS_MAX = 253_402_300_799_000
 """The end of the year 9999, the last time that can be shown."""

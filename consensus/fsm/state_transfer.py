@@ -14,7 +14,7 @@ from dataclasses import field, replace
 import trio
 
 from consensus.fsm.parts import GaplessPart, PartCopy, ReceivedPart, StoredPart
-from consensus.ledger.boot import fenced_error
+from consensus.ledger.clone_checks import fenced_error
 from consensus.log.disk import NoSpace
 from consensus.replica.epochs import epoch_of
 from consensus.replica.group_effects import Fenced

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
+from consensus.groups import SLOTS
 from consensus.ledger.ledger_entries import ForPart, Result
 from consensus.ledger.ledger_facts import Context, done, missing, refused
 from consensus.replica.epochs import EPOCH_MARK_BITS, epoch_of
@@ -23,8 +24,6 @@ PART = "groups"
 GROUPS_LEVEL = 9
 """The first feature level that supports index groups."""
 
-SLOTS = range(1, 17)
-"""The slot numbers available to index groups; the cluster-state group is 0."""
 
 SLOT_BITS = 8
 

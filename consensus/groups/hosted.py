@@ -13,7 +13,7 @@ from consensus.groups.directory import GroupRecord
 from consensus.groups.placement import wished_voters
 from consensus.groups.reconciler import TOKEN, MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
-from consensus.ledger.boot import fenced_error
+from consensus.ledger.clone_checks import fenced_error
 from consensus.ledger.ledger import OWN_WRITE_S, RETRY_S, Ledger
 from consensus.ledger.ledger_entries import Entry
 from consensus.proposals.outcomes import Committed, Quorum, committed, unanswered_read

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Container, Iterator
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.layout.table import PARTITIONS
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.voters import VOTERS_KEPT, is_eligible, may_keep_vote, voter_count

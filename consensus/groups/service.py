@@ -23,7 +23,7 @@ from consensus.groups.liveness import LIVENESS, Liveness, Notice
 from consensus.groups.reconciler import seals_of
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState, for_group
-from consensus.ledger.boot import fenced_error
+from consensus.ledger.clone_checks import fenced_error
 from consensus.ledger.ledger import Ledger
 from consensus.log.disk import NoSpace
 from consensus.log.log_records import Recovered

@@ -11,14 +11,10 @@ import struct
 import zlib
 from collections.abc import Callable
 
-from consensus.ledger.ledger_state import LedgerState
-from consensus.ledger.records import BootMark, Member
+from consensus.ledger.records import BootMark
 from consensus.log.disk import Disk, read_file, replace_file
-from consensus.raft.messages import ReplicaMark
-from consensus.replica.group_effects import Fenced, PeerFact, PeerFacts, StateMachine
 from mesh.dataclass import dataclass
-from mesh.errors import DamagedError, FencedError, UpgradeNeeded
-from mesh.names import NodeId
+from mesh.errors import DamagedError, UpgradeNeeded
 
 BOOT_FILE = "boot"
 NONCE_BYTES = 8
@@ -107,68 +103,3 @@ def _save(disk: Disk, counter: int, place: int, follows: tuple[BootMark, ...]) -
     packed = _STORED.pack(_MAGIC, counter, place, len(follows))
     packed += b"".join(_MARK.pack(mark.store_id, mark.counter, mark.nonce) for mark in follows)
     replace_file(disk, BOOT_FILE, packed + _CRC.pack(zlib.crc32(packed)))
-
-
-def mark_of(node_id: NodeId, boot: BootMark, follows: tuple[BootMark, ...] = ()) -> ReplicaMark:
-    """Return the sender identity for this boot's Raft messages, with the boot chain that peers check for rollback."""
-    thread = tuple((mark.counter, mark.nonce) for mark in follows if mark.store_id == boot.store_id)
-    return ReplicaMark(node_id, boot.store_id, boot.counter, boot.nonce, thread)
-
-
-def peer_facts(machine: StateMachine) -> PeerFacts:
-    """Return a lookup of each node's registered Raft state and boot in the cluster state."""
-    assert isinstance(machine, LedgerState), "only the ledger knows members"
-
-    made: dict[NodeId, tuple[Member, PeerFact]] = {}  # cached: looked up after each entry, and rarely changes
-
-    def fact_of(node_id: NodeId) -> PeerFact | None:
-        member = machine.members.get(node_id)
-        if member is None:
-            return None
-        known = made.get(node_id)
-        if known is None or known[0] is not member:
-            fact = PeerFact(mark_of(node_id, member.boot), may_vote=not member.relearn)
-            known = made[node_id] = (member, fact)
-        return known[1]
-
-    return fact_of
-
-
-class CloneGuard:
-    """Keeps this node out of Raft while its state directory is suspected to be a copy.
-
-    A copy lacks its original's later votes and entries, so it only pulls the log. This ends when the mesh makes it
-    resync, or when the operator recovers the mesh from it.
-    """
-
-    def __init__(self, me: NodeId, *, doubted: bool) -> None:
-        self._me = me
-        self.doubted = doubted
-
-    def peer_facts(self, machine: StateMachine) -> PeerFacts:
-        """Return the usual `peer_facts` lookup, but with this node unable to vote while it is a suspected copy."""
-        known = peer_facts(machine)
-
-        def fact_of(node_id: NodeId) -> PeerFact | None:
-            if node_id != self._me or not self.doubted:
-                return known(node_id)
-            return PeerFact(ReplicaMark(node_id, b"", 0, b""), may_vote=False)  # matches no real store id
-
-        return fact_of
-
-
-def fenced_error(event: Fenced) -> FencedError:
-    """Convert a fencing event to an error: `fenced.clone` stops the node, and `fenced.diverged` makes it resync."""
-    if event.is_replaced:
-        return FencedError(
-            "another copy of this node has taken its place",
-            why=event.why,
-            hint="run each state directory on one machine only: delete the copy, or join with an empty directory",
-            code="fenced.clone",
-        )
-    return FencedError(
-        "this node's Raft state has diverged from the mesh",
-        why=event.why,
-        hint="the state is moved to lost+found, and the node resyncs from the other nodes",
-        code="fenced.diverged",
-    )

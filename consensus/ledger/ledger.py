@@ -17,7 +17,8 @@ from contextlib import asynccontextmanager, suppress
 import trio
 
 from consensus.fsm.state_transfer import StateTransfers
-from consensus.ledger.boot import CloneGuard, Start, fenced_error, mark_of
+from consensus.ledger.boot import Start
+from consensus.ledger.clone_checks import CloneGuard, fenced_error, mark_of
 from consensus.ledger.ledger_entries import CreateMesh, Entry, OpenEpoch
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.recovery import Recovery, Survivor

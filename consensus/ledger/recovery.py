@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from consensus.ledger.boot import CloneGuard
+from consensus.ledger.clone_checks import CloneGuard
 from consensus.ledger.ledger_entries import LEDGER
 from consensus.raft.outputs import Refusal
 from consensus.replica.group import Group

@@ -10,11 +10,11 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum
+from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.boot import CloneGuard, Start
-from consensus.ledger.ledger import Ledger
+from consensus.ledger.boot import Start
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.base.changes import ChangeSignal
@@ -22,6 +22,11 @@ from daemon.cluster.rejoin import SelfPortrait, news
 from daemon.config.home import Home, sync_folder, write_atomically
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
 from mesh.names import NodeId
+
+if TYPE_CHECKING:
+    from consensus.ledger.clone_checks import CloneGuard
+    from consensus.ledger.ledger import Ledger
+
 
 PROPOSE_S = 10.0
 RETRY_AFTER_S = 2.0

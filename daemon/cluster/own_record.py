@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger import Ledger
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config
 from daemon.documents.status import Addresses
@@ -25,18 +24,19 @@ from gossip.record import (
     ReplicaPressure,
     ReplicaReport,
 )
-from gossip.service import Gossip
 from mesh.errors import ExhaustedError
 from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
+from scheduler.bundles.retention import needed_bundles
 from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.sandbox import SandboxLevel
-from scheduler.service import needed_bundles
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
+    from gossip.service import Gossip
     from scheduler.agent.pressure import PressureGauge
     from scheduler.agent.replica import Replica
 

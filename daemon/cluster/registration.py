@@ -9,7 +9,8 @@ from dataclasses import replace
 
 import trio
 
-from consensus.ledger.boot import CloneGuard, boot_counter, next_start, note_registered
+from consensus.ledger.boot import boot_counter, next_start, note_registered
+from consensus.ledger.clone_checks import CloneGuard
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import Member
 from consensus.log.disk import NoSpace, RealDisk

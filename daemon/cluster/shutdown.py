@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger import Ledger
 from daemon.base.clock import deadline_in, wall_ms
 from daemon.container import is_main_process
-from gossip.service import Gossip
 from mesh.errors import FreecloudError
 
 if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
+    from gossip.service import Gossip
     from mesh.http.messages import RequestHead
     from mesh.http.server import HttpServer
     from scheduler.agent.runner import Runner

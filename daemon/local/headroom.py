@@ -14,10 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger import Ledger
 from daemon.config.home import Home
 from daemon.config.limits import NodeLimits
 from mesh.dataclass import dataclass
@@ -26,6 +26,10 @@ from mesh.http.messages import HttpRefused
 from mesh.loop.allocator import HeapTrimmer, give_back
 from mesh.loop.sleep import beat
 from scheduler.runtimes.capacity import Quota, node_quota
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
+
 
 MIB = 1 << 20
 LOOK_S = 1.0

@@ -10,9 +10,8 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import NO_SECRET, PutSecret, RemoveSecret
 from consensus.ledger.records import ReleaseState
 from daemon.base.clock import wall_ms
@@ -21,6 +20,10 @@ from mesh.errors import ConflictError, ExhaustedError, FailedError, FreecloudErr
 from scheduler.manifest.app_secrets import APP_SECRETS, batch_name, batch_numbers
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.one_offs import serving_release
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
+
 
 BYTES_MAX = 60 * 1024
 """Of one app's record. With the cipher's overhead, it stays below the ledger's limit for one secret."""

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
-from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import SecretRecord
 from daemon.base.clock import wall_ms
 from daemon.secrets.keys import DATA, KeyHolder, open_secret, seal_secret
 from mesh.errors import DamagedError, MissingError
 from scheduler.manifest.app_secrets import EMPTY_BATCH, is_batch
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
 
 
 class SealedSecrets:

@@ -19,7 +19,7 @@ from consensus.fsm.parts import ClosablePart
 from consensus.groups.directory import GroupRecord
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
-from consensus.ledger.boot import mark_of
+from consensus.ledger.clone_checks import mark_of
 from consensus.ledger.duty_loop import DutyLoop
 from consensus.ledger.leader_duties import KeyMaker
 from consensus.ledger.ledger import Ledger
@@ -47,7 +47,8 @@ from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.listeners import Listeners, keep_addresses, trio_listener
-from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
+from daemon.config.mesh_limits import for_handshakes, for_links
+from daemon.config.raft_limits import for_ledger
 from daemon.local.events import EventLog
 from daemon.local.log import Journal
 from daemon.local.ready import Ready, say

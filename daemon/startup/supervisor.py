@@ -6,7 +6,7 @@ import os
 import time
 from typing import TYPE_CHECKING
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.base.clock import wall_ms
 from daemon.cluster.discovery.relocation import run_at_present_address

@@ -6,9 +6,9 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from email.utils import formatdate
 from functools import lru_cache
 from typing import Protocol
+from wsgiref.handlers import format_date_time
 
 import trio
 
@@ -446,4 +446,4 @@ def date() -> bytes:
 
 @lru_cache(maxsize=2)
 def _date_of(second: int) -> bytes:
-    return formatdate(second, usegmt=True).encode()
+    return format_date_time(second).encode()

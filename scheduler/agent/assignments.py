@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import trio
 
 from consensus.ledger.ledger_entries import Entry
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment
 from mesh.errors import MissingError
 from mesh.names import NodeId
@@ -24,6 +23,9 @@ from scheduler.manifest.app_secrets import with_app_secrets
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.eviction import has_only_failed
 from scheduler.runtimes.messages import ReplicaPlan
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
 
 
 class Ledger(Protocol):

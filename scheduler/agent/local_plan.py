@@ -7,13 +7,16 @@ state is left running.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_runs import RunRecord
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, Memory
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from scheduler.planning.model import is_of_another_memory
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
 
 
 @dataclass(frozen=True, slots=True)

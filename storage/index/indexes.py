@@ -15,7 +15,8 @@ from math import inf
 import trio
 
 from consensus.fsm.sqlite_part import SqlitePart
-from consensus.groups.directory import GROUPS_LEVEL, SLOTS
+from consensus.groups import SLOTS
+from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.hosted import HostedGroup
 from consensus.groups.placement import ARC
 from consensus.groups.reconciler import seals_of

@@ -8,13 +8,17 @@ at once.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
 
 from consensus.layout.table import COPIES, PARTITION_BITS, Layout
-from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import MemberStatus
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from storage.replication.rendezvous import Holder, ranked
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+
 
 ENOUGH = 2
 """Copies that are durable before anybody is told that the bytes are safe; fewer where there are fewer nodes."""

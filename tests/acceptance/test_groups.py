@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.ledger.voters import voter_count
 from mesh.errors import FreecloudError
 from tests.e2e.cluster import Cluster, Daemon, cluster, forget, wait_until

@@ -1,4 +1,4 @@
-"""A fresh idle node stays under 50 MB. `bench/idle.py` measures its CPU time, and its memory with apps and tables."""
+"""A fresh trusted node stays within its memory budget. `bench/idle.py` measures it with apps and tables too."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def mesh() -> Iterator[Cluster]:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def test_a_fresh_node_uses_less_than_50_mb(mesh: Cluster) -> None:
+def test_a_fresh_node_stays_within_its_memory_budget(mesh: Cluster) -> None:
     for node in mesh.start(3):
         use_every_port(node)
         memory_mb = {pid: MB_A_MIB * pss_mib(pid) for pid in parts_of(node)}

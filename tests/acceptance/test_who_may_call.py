@@ -14,7 +14,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from gossip.service import STREAM_PROBE
+from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import RefusedError
 from mesh.names import NodeId, Role
 from tests.e2e import strace

@@ -13,7 +13,7 @@ import time
 from collections.abc import Sequence
 
 from cli.storage.paths import path_of
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from mesh.errors import ConflictError, ExhaustedError, FreecloudError, MissingError, NoQuorumError
 from tests.e2e.at_work import AtWork
 from tests.e2e.cluster import Daemon, wait_until

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from daemon.documents.files import GroupState
 from storage.index.indexes import slot_of
 from tests.e2e.cluster import Cluster, Daemon, wait_until

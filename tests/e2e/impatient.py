@@ -9,7 +9,7 @@ import functools
 import sys
 from typing import Any, cast
 
-import daemon.config.mesh_limits
+import daemon.config.raft_limits
 from consensus.log.log_store import LogOptions, LogStore
 from consensus.replica.group_effects import GroupConfig
 from daemon.__main__ import main
@@ -20,7 +20,7 @@ OPTIONS = LogOptions(segment_bytes=16 * 1024, ballast_bytes=64 * 1024)
 
 def hurry() -> None:
     """Make every ledger of this process take snapshots early, into small segments."""
-    limits = cast(Any, daemon.config.mesh_limits)
+    limits = cast(Any, daemon.config.raft_limits)
     limits.GroupConfig = functools.partial(GroupConfig, snapshot_entries=SNAPSHOT_ENTRIES)
     opening = cast(Any, LogStore.open)
     opening.__func__.__kwdefaults__["options"] = OPTIONS

@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from consensus.fsm.parts import StoredPart
-from consensus.ledger.boot import CloneGuard, mark_of, next_start, note_registered
+from consensus.ledger.boot import next_start, note_registered
+from consensus.ledger.clone_checks import CloneGuard, mark_of
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import NoSpace
 from consensus.log.log_store import LogOptions, LogStore

@@ -12,7 +12,7 @@ from consensus.groups.directory import FoundGroup, NoteEpoch, for_directory
 from consensus.groups.liveness import Liveness, Notice
 from consensus.groups.recovery import NOTE_S
 from consensus.groups.state import GroupState
-from consensus.ledger.boot import fenced_error
+from consensus.ledger.clone_checks import fenced_error
 from consensus.ledger.ledger_entries import Entry, ForPart
 from consensus.raft.messages import Envelope
 from consensus.replica.epochs import LEDGER_GROUP

@@ -11,7 +11,7 @@ from consensus.groups.placement import wished_voters
 from consensus.groups.reconciler import MembershipReconciler
 from consensus.groups.sleeping import SleepingGroup
 from consensus.groups.state import GroupState
-from consensus.ledger.boot import mark_of
+from consensus.ledger.clone_checks import mark_of
 from consensus.ledger.ledger_entries import Entry
 from consensus.replica.group_effects import Mode
 from consensus.replica.pull import STALE_S, PullAnswer

@@ -10,7 +10,7 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.ledger.ledger_facts import LEDGER_LIMITS, LedgerLimits
 from tests.sim.network import NetworkOptions
 

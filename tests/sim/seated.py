@@ -17,7 +17,7 @@ from math import inf
 
 from consensus.fsm.state_transfer import FOREIGN
 from consensus.groups.state import GroupState
-from consensus.ledger.boot import fenced_error
+from consensus.ledger.clone_checks import fenced_error
 from consensus.ledger.ledger_state import LedgerState
 from consensus.log.disk import NoSpace
 from consensus.log.log_records import GroupWrite

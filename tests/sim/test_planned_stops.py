@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from consensus.groups.directory import SLOTS, FoundGroup, for_directory
+from consensus.groups import SLOTS
+from consensus.groups.directory import FoundGroup, for_directory
 from consensus.ledger.ledger_entries import ChangeMember, Entry
 from consensus.ledger.records import UNTIL_RESTARTED
 from tests.sim.client import Answer

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.ledger.ledger_entries import LEDGER, ForPart, Proposal
 from consensus.log.disk import NoSpace
 from mesh.errors import DiskError, RefusedError, UpgradeNeeded

@@ -30,7 +30,7 @@ from daemon.edge.hosted import MEMBERS
 from daemon.monitoring.replicas import replica_document
 from daemon.web.validation import schema
 from gossip.messages import StreamProbe
-from gossip.service import STREAM_PROBE
+from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import FreecloudError, UsageError
 from mesh.names import NodeId
 from mesh.security.invite import decode_token

@@ -10,7 +10,8 @@ from collections.abc import Collection
 
 import trio
 
-from consensus.groups.directory import SLOT_BITS, SLOTS
+from consensus.groups import SLOTS
+from consensus.groups.directory import SLOT_BITS
 from consensus.groups.recovery import Remains
 from consensus.ledger.recovery import Survivor
 from consensus.replica.epochs import epoch_number, term_in_epoch

@@ -14,17 +14,15 @@ from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.local.headroom import MIB, Headroom
 from daemon.local.refusals import Refusals
 from daemon.version import FEATURE_LEVEL, VERSION
+from daemon.web import health
 from daemon.web.auth import principal_of_socket
-from daemon.web.problems import MEDIA_TYPE, problem
 from mesh.errors import FreecloudError, RefusedError
 from mesh.names import NodeId
 from storage.chunks.lazy_store import LazyChunkStore
 
 if TYPE_CHECKING:
-    from starlette.responses import Response
-
     from daemon.web.answers import Emit
-    from mesh.http.asgi import Receive, Scope, Send
+    from mesh.http.asgi import Application, Receive, Scope, Send
 
 
 class UntrustedApi:
@@ -64,27 +62,24 @@ class UntrustedApi:
         self.addresses: Addresses = {"mesh": address, "http": "", "ingress": "", "sql": ""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        from daemon.web.answers import document  # Starlette takes 3 MB, and most hosted nodes never get a request here
 
         try:
             response = await self._answer(scope)
         except FreecloudError as error:
-            told = problem(error)
-            response = document(told, told["status"])
-            response.headers["Content-Type"] = MEDIA_TYPE
+            response = health.refusal(error)
         await response(scope, receive, send)
 
-    async def _answer(self, scope: Scope) -> Response:
-        from daemon.web import health
-        from daemon.web.answers import Lines, document
+    async def _answer(self, scope: Scope) -> Application:
 
         principal_of_socket(scope.get("extensions", {}).get("freecloud.peer", {}).get("uid"))
         if health.is_probe(scope):  # a hosted node is dialled on demand, and must get requests before that
             return health.respond(scope, "" if self._is_hosted or self._linked() else health.UNLINKED)
         match scope["type"], scope.get("method"), scope["path"]:
             case "http", "GET", "/v1/status":
-                return document(await self._status())
+                return health.json_response(await self._status())
             case "http", "POST", "/v1/daemon/stop":
+                from daemon.web.answers import Lines  # it loads Starlette
+
                 return Lines[StopLine](lambda emit: self._say_and_stop(emit))
         raise RefusedError(
             "this operation is not available on an untrusted node",

@@ -34,18 +34,18 @@ from daemon.edge.untrusted.local_api import UntrustedApi
 from daemon.edge.untrusted.local_apps import LocalApps
 from daemon.edge.untrusted.peers import INTRODUCE, Introduce, Introduced
 from daemon.local.events import EventLog
-from daemon.local.headroom import Headroom, disk_in_use
+from daemon.local.headroom import TRIM_EVERY_S, Headroom, disk_in_use
 from daemon.local.log import Journal
 from daemon.local.ready import Ready, say
 from daemon.local.refusals import Refusals
 from daemon.version import FEATURE_LEVEL, VERSION
 from gossip.messages import StreamAnswer, StreamProbe
-from gossip.service import STREAM_PROBE
+from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import FreecloudError
 from mesh.http.asgi import serve_asgi
 from mesh.link.close_reason import LastWord, Reason
 from mesh.link.hello import Hello
-from mesh.loop.allocator import memory_in_use
+from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from mesh.loop.sleep import beat
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -136,6 +136,7 @@ class UntrustedNode:
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             nursery.start_soon(self._keep_links)
             nursery.start_soon(self._refusals.watch)
+            nursery.start_soon(_trim_heap)
             api = UntrustedApi(
                 self.identity.node_id,
                 self._known,
@@ -264,3 +265,11 @@ class UntrustedNode:
                 self._leaving = Leaving.FOR_A_MOMENT
                 say("stopping")
                 self._stop.set()
+
+
+async def _trim_heap() -> None:
+    """Return the memory that startup and busy periods leave behind."""
+    trimmer = HeapTrimmer(memory_in_use)
+    while True:
+        await beat(TRIM_EVERY_S)
+        trimmer.look(TRIM_EVERY_S)

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
-from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import ChangeMember, Entry, MarkSeen
 from consensus.ledger.ledger_hosted import LISTED_MAX, SetListed, for_hosted
 from consensus.ledger.records import Member
@@ -32,6 +32,10 @@ from mesh.rpc.server import CallType, Method
 from mesh.security.validation import ADDRESSES_MAX
 from mesh.transports.address import parse_address
 from mesh.versioned import Codec, Limits
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger import Ledger
+
 
 ANSWER_S = 2.0
 """A round trip to a machine far away, and a handshake before it."""

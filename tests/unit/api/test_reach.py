@@ -14,7 +14,7 @@ from daemon.api.cluster.nodes import _answers, _find_at
 from daemon.api.services import Services
 from daemon.cluster.discovery.address_book import AddressBook
 from gossip.messages import StreamAnswer, StreamProbe
-from gossip.service import STREAM_PROBE
+from gossip.stream_probe import STREAM_PROBE
 from mesh.errors import UnreachableError
 from mesh.names import NodeId
 from mesh.rpc.server import Caller

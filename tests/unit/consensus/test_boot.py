@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.ledger.boot import BOOT_FILE, FOLLOWS_MAX, mark_of, next_boot, next_start, note_registered
+from consensus.ledger.boot import BOOT_FILE, FOLLOWS_MAX, next_boot, next_start, note_registered
+from consensus.ledger.clone_checks import mark_of
 from consensus.log.disk import RealDisk, replace_file
 from mesh.errors import DamagedError, UpgradeNeeded
 from mesh.names import NodeId

@@ -8,7 +8,8 @@ import pytest
 
 from consensus.replica.group_effects import GroupConfig
 from daemon.config.limits import LIMITS, OLD_NAMES, NodeLimits, limits_of
-from daemon.config.mesh_limits import for_handshakes, for_ledger, for_links
+from daemon.config.mesh_limits import for_handshakes, for_links
+from daemon.config.raft_limits import for_ledger
 from daemon.config.serving_limits import for_archives, for_ingress, for_replicas, hit_in_ingress
 from daemon.local.events import EventLog
 from mesh.errors import UsageError

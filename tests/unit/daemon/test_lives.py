@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.fsm.encrypted_sqlite import damaged
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from daemon.cluster.fencing import StartOver
 from daemon.config.config import Config
 from daemon.config.home import Home

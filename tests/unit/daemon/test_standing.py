@@ -8,7 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from consensus.ledger.boot import CloneGuard, Start
+from consensus.ledger.boot import Start
+from consensus.ledger.clone_checks import CloneGuard
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import RegisterBoot
 from consensus.ledger.ledger_state import LedgerState

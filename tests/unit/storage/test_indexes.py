@@ -19,7 +19,7 @@ from consensus.fsm.sqlite_part import SqlitePart
 from consensus.groups import liveness, reconciler, service, sleeping
 from consensus.groups.directory import GROUPS_LEVEL, GroupRecord
 from consensus.groups.service import Groups
-from consensus.ledger.boot import mark_of
+from consensus.ledger.clone_checks import mark_of
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, RotateKey
 from consensus.ledger.records import KeyGeneration, KeyShare
 from consensus.proposals.outcomes import Quorum

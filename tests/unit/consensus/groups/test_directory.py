@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from consensus.groups.directory import SLOTS, Directory, FoundGroup, GroupRecord, NoteEpoch, for_directory
+from consensus.groups import SLOTS
+from consensus.groups.directory import Directory, FoundGroup, GroupRecord, NoteEpoch, for_directory
 from consensus.ledger.ledger_entries import Done, Refused, Result
 from consensus.ledger.ledger_facts import Context
 from consensus.ledger.ledger_state import LedgerState

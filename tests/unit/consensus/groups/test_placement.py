@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.groups.directory import SLOTS
+from consensus.groups import SLOTS
 from consensus.groups.placement import wished_voters
 from consensus.layout.change import Holder, next_layout
 from consensus.layout.state import SetLayout, for_layout

@@ -176,6 +176,8 @@ class Proposer:
                 self._give_up_attempt(job, arrived=True)
                 job.reason = "the leader stepped down"
                 self._retry_later(now, job)
+            case NotTaken(for_good=True) if job.may_have_arrived:  # an earlier leader may have accepted it
+                self._end(job, Unknown(answer.reason))
             case NotTaken(for_good=True):
                 self._end(job, Rejected(answer.reason))
             case _:

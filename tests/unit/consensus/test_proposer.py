@@ -211,6 +211,19 @@ def test_a_refusal_by_the_ledger_is_a_result_like_any_other() -> None:
     assert desk.finished[1] == Decided(5, refused)
 
 
+def test_a_rejection_after_a_lost_attempt_is_unknown_and_its_number_is_not_reused() -> None:
+    desk = Desk()
+    desk.submit(1)
+    first = desk.take()
+    desk.answer(first, Lost())
+    desk.proposer.set_leader(desk.now, B)
+    desk.look()
+    desk.answer(desk.take(), NotTaken(None, "the entry is from a newer version", for_good=True))
+    assert isinstance(desk.finished[1], Unknown)
+    desk.submit(2)
+    assert desk.take().request.session_id != first.request.session_id
+
+
 def test_too_large_is_told_at_once() -> None:
     desk = Desk()
     desk.submit(1)

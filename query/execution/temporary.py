@@ -110,6 +110,9 @@ class Temporary:
         """Return the temporary tables by oid."""
         return {oid: found for oid, found in self._objects.items() if isinstance(found, Table)}
 
+    def names_of(self, kind: type[Object]) -> list[str]:
+        return [found.name for found in self._objects.values() if isinstance(found, kind)]
+
     def emptied(self) -> list[int]:
         """Return the oids of the ON COMMIT DELETE ROWS tables."""
         return list(self._on_commit)

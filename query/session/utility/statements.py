@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from query.backend import TransactionStatus
 from query.catalog.catalog import PG_TEMP
+from query.catalog.definitions import Sequence, Table, View
 from query.context.settings import Settings
 from query.defining.columns import type_named
 from query.errors import SqlError
@@ -139,8 +140,9 @@ async def discard(session: SqlSession, statement: commands.Discard) -> Execution
 
 async def _drop_temporary(session: SqlSession) -> None:
     state = session.state
-    notices = state.notices
-    for table in state.tools.temporary.tables().values():
-        text = f"DROP TABLE IF EXISTS {qualified((PG_TEMP, table.name))} CASCADE"
-        await session.execute(await session.prepare(text, ()), ())
+    notices = list(state.notices)
+    for keyword, kind in (("TABLE", Table), ("VIEW", View), ("SEQUENCE", Sequence)):
+        for name in state.tools.temporary.names_of(kind):
+            text = f"DROP {keyword} IF EXISTS {qualified((PG_TEMP, name))} CASCADE"
+            await session.execute(await session.prepare(text, ()), ())
     state.notices = notices  # notices about cascaded drops are of no interest here

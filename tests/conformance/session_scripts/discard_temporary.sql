@@ -1,0 +1,13 @@
+create temp table notes (id serial, number int generated always as identity);
+create temp view on_notes as select * from notes;
+create temp view standalone as select 1 as one;
+create temp sequence counter;
+discard temp;
+select * from notes;
+select * from standalone;
+select nextval('counter');
+create temp sequence counter;
+create temp view standalone as select 2 as two;
+discard all;
+select * from standalone;
+select nextval('counter');

@@ -55,11 +55,12 @@ def autoscaled_app(folder: Path) -> str:
     return str(app)
 
 
-def upgrade(node: Daemon) -> None:
+def upgrade(node: Daemon, **variables: str) -> None:
     """Restart the daemon on the current version. SIGTERM leaves its apps running."""
     node.signal_daemon(signal.SIGTERM)
     wait_until("the old daemon has exited", lambda: node.pid is None)
     node.environment = {name: value for name, value in node.environment.items() if not name.startswith("PYTHON")}
+    node.environment |= variables
     done = node.up()
     assert done.status == 0, done.err
 

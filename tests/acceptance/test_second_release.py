@@ -5,6 +5,8 @@ The checks hold at any date, so they leave out what expires: certificates, sign-
 
 from __future__ import annotations
 
+import re
+import signal
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,7 @@ from daemon.version import FEATURE_LEVEL
 from tests.acceptance import test_old_homes as old_homes
 from tests.acceptance.test_released_mesh import mesh as mesh
 from tests.acceptance.test_released_mesh import upgrade, use_released_version
+from tests.e2e import task_faults
 from tests.e2e.cluster import Cluster, Daemon, wait_until
 from tests.e2e.groups import get, put
 from tests.e2e.s3_double import S3Double
@@ -28,6 +31,12 @@ from tests.tools.mesh_homes import NAMES, WORKER
 
 RELEASED_LEVEL = 21
 ROLE = f"app_{WORKER}"
+
+TASKS = {
+    *("alerts", "autoscaling", "backups", "domains", "keeper", "metrics", "replica events", "shards", "sleep"),
+    *("CDN", "CDN purge process", "export process", "export destinations", "tracing"),
+    *("remote copies", "remote reports", "remote settings"),
+}
 
 
 def rows(node: Daemon, sql: str, role: str, *parameters: str) -> Any:
@@ -104,7 +113,20 @@ def check_features(mesh: Cluster, remote: S3Double) -> None:
 
 
 @pytest.mark.deadline(600)
-def test_every_feature_keeps_its_data_through_a_rolling_upgrade(mesh: Cluster, tmp_path: Path) -> None:
+def fail_background_tasks(mesh: Cluster) -> None:
+    """Inject an exception into each optional task, and wait until `status` names them all."""
+    for node in mesh.nodes:
+        node.signal_daemon(signal.SIGUSR1)
+
+    def are_named() -> bool:
+        warnings = "\n".join(warning for node in mesh.nodes for warning in node.status()["warnings"])
+        assert not TASKS - set(re.findall("task '(.*)' failed with InjectedFault", warnings))
+        return True
+
+    wait_until("status names the failed tasks", are_named)
+
+
+def test_every_feature_survives_a_rolling_upgrade_and_a_fault_in_its_tasks(mesh: Cluster, tmp_path: Path) -> None:
     use_released_version(mesh, tmp_path, SECOND_RELEASE)
     mesh.environment |= NO_PROVIDERS
     written: list[str] = []
@@ -112,7 +134,7 @@ def test_every_feature_keeps_its_data_through_a_rolling_upgrade(mesh: Cluster, t
         mesh_homes.restore(mesh, SECOND_RELEASE)
         for node, other in zip(mesh.nodes, [*mesh.nodes[1:], mesh.nodes[0]], strict=True):
             assert levels(mesh) == {RELEASED_LEVEL}
-            upgrade(node)
+            upgrade(node, **task_faults.environment(tmp_path / "faults"))
             wait_until("all nodes see each other", lambda: all(mesh.alive(each) == 3 for each in mesh.nodes))
             for writer in (node, other):
                 written.append(f"after-{node.name}-through-{writer.name}")
@@ -120,6 +142,7 @@ def test_every_feature_keeps_its_data_through_a_rolling_upgrade(mesh: Cluster, t
             for reader in (node, other):
                 check_data(reader, written)
         wait_until("the feature level is raised", lambda: levels(mesh) == {FEATURE_LEVEL})
+        fail_background_tasks(mesh)
         check_data(mesh.nodes[1], written)
         check_features(mesh, remote)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -170,8 +171,8 @@ class Daemon:
         remove_groups(known)
         with suppress(OSError):  # the test may have removed the log
             log = Home(self.home).daemon_log.read_text(errors="replace")
-            if (found := log.find("Traceback of the background task")) >= 0:
-                TASK_FAILURES.append(f"{self.name}: {log[found : found + 4000]}")
+            found = re.findall(r"Traceback of the background task.*\n(?: .*\n)*(?!InjectedFault| ).*", log)
+            TASK_FAILURES.extend(f"{self.name}: {text}" for text in found[:3])
 
     def get(self, app: str, path: str = "/", *, timeout: float = 10.0) -> tuple[int, dict[str, str], bytes]:
         """One request through this node's ingress, retrying nothing."""

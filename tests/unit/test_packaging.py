@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import zipfile
 from pathlib import Path
 
 import pytest
 
+from cli.main import COMMANDS
+from cli.ssh.remote.installation import SELF_TEST
+from query.functions.all import FAMILIES
 from tests.unit.test_house import PACKAGES, ROOT
 
 pytestmark = pytest.mark.slow
+
+STARTED_BY_RELEASES = (
+    "daemon.arrow_writer",
+    "daemon.cdn.child",
+    "daemon.discovery.mdns_process",
+    "daemon.domains.acme_client",
+    "daemon.export.child",
+    "daemon.keeper.child",
+)
 
 
 def files_in(folder: Path) -> dict[str, Path]:
@@ -36,3 +50,23 @@ def test_the_wheel_has_all_modules_all_data_and_the_demo_app(tmp_path: Path) -> 
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         assert {name for name in wheel.namelist() if ".dist-info/" not in name} == wanted.keys()
         assert [name for name, path in wanted.items() if wheel.read(name) != path.read_bytes()] == []
+        wheel.extractall(tmp_path / "installed")
+    check_module_names(tmp_path / "installed")
+
+
+def check_module_names(installed: Path) -> None:
+    """Resolve the modules that the source names in strings, which mypy cannot check."""
+    text = "".join(path.read_text() for path in installed.rglob("*.py"))
+    named = re.findall(r'(?:"-m",|import_module[(,])\s*f?"([\w.]+?)(?:"|\.\{)', text)
+    assert {"query.process", "daemon.files.s3.port", "daemon.monitoring.export.sinks"} <= set(named)
+    tables = [module for module, *_ in COMMANDS.values()] + list(FAMILIES)
+    folders = [str(installed), sysconfig.get_path("purelib")]  # with -S, the checkout is not on the path
+    program = f"""
+import importlib.util, sys
+sys.path += {folders}
+print([name for name in {named + tables} if not importlib.util.find_spec(name)])
+print([name for name in {STARTED_BY_RELEASES} if not callable(importlib.import_module(name).main)])
+{SELF_TEST}
+"""
+    done = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, text=True, timeout=200)
+    assert (done.returncode, done.stdout) == (0, "[]\n[]\n"), done.stderr

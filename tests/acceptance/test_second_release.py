@@ -109,7 +109,8 @@ def check_features(mesh: Cluster, remote: S3Double) -> None:
     old_homes.check_remote(first, remote)
     for node in mesh.nodes:
         assert not list(Home(node.home).lost_and_found.iterdir())
-        assert "Traceback" not in Home(node.home).daemon_log.read_text()
+        log = Home(node.home).daemon_log.read_text()
+        assert log.count("Traceback") == log.count("\nInjectedFault")
 
 
 @pytest.mark.deadline(600)

@@ -59,6 +59,7 @@ def check_module_names(installed: Path) -> None:
     text = "".join(path.read_text() for path in installed.rglob("*.py"))
     named = re.findall(r'(?:"-m",|import_module[(,])\s*f?"([\w.]+?)(?:"|\.\{)', text)
     assert {"query.process", "daemon.files.s3.port", "daemon.monitoring.export.sinks"} <= set(named)
+    named.remove("msvcrt")  # only on Windows
     tables = [module for module, *_ in COMMANDS.values()] + list(FAMILIES)
     folders = [str(installed), sysconfig.get_path("purelib")]  # with -S, the checkout is not on the path
     program = f"""

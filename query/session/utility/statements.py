@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from query.backend import TransactionStatus
+from query.catalog import definitions
 from query.catalog.catalog import PG_TEMP
-from query.catalog.definitions import Sequence, Table, View
 from query.context.settings import Settings
 from query.defining.columns import type_named
 from query.errors import SqlError
@@ -141,7 +141,7 @@ async def discard(session: SqlSession, statement: commands.Discard) -> Execution
 async def _drop_temporary(session: SqlSession) -> None:
     state = session.state
     notices = list(state.notices)
-    for keyword, kind in (("TABLE", Table), ("VIEW", View), ("SEQUENCE", Sequence)):
+    for keyword, kind in (("TABLE", definitions.Table), ("VIEW", definitions.View), ("SEQUENCE", definitions.Sequence)):
         for name in state.tools.temporary.names_of(kind):
             text = f"DROP {keyword} IF EXISTS {qualified((PG_TEMP, name))} CASCADE"
             await session.execute(await session.prepare(text, ()), ())

@@ -1,5 +1,7 @@
-"""`python -m daemon`: what `freecloud up` and `freecloud join` turn into. Parses the settings, runs the node, and turns
-an error into one line and the exit status of its kind."""
+"""The entry point `python -m daemon`, which `freecloud up` and `freecloud join` execute.
+
+It parses the settings and runs the node. An error becomes a one-line message and the exit status for its kind.
+"""
 
 from __future__ import annotations
 
@@ -29,14 +31,14 @@ TOKEN_BYTES_MAX = 4096
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the daemon until it is told to stop; returns the exit status."""
+    """Run the daemon until it is stopped, and return the exit status."""
     ready: int | None = None
-    # The keys that it holds in clear are for no other file than their own.
+    # Disable core dumps, which would write decrypted keys to disk.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     try:
         flags = _flags(arguments)
         given = flags.pop("ready_descriptor", None)
-        # A copy of our own: the node closes the given one when it is ready, and its number may then be any file's.
+        # Duplicate the descriptor: the node closes the original when it is ready, and its number may then be reused.
         ready = None if given is None else os.dup(int(given))
         token = _read_token(flags.pop("join_descriptor", None))
         key = _read_token(flags.pop("key_descriptor", None))
@@ -55,13 +57,13 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _end(error: FreecloudError, ready: int | None) -> int:
-    """Tell why it ends, to the log and to whoever waits; returns the exit status."""
+    """Report a fatal error to stderr and to the waiting CLI, if there is one. Return the exit status."""
     if isinstance(error, NoSpace):
-        # A node that runs goes on by itself; this one does not.
+        # Replace the usual hint: a running node resumes by itself, but this one is exiting.
         error = NoSpace(error.what, why=error.why, hint="free some space, then start the node again")
     say(f"freecloud: {error}")
     if ready is not None:
-        # Whoever started it may have heard that it is ready, and gone.
+        # The CLI may have exited after the node reported that it was ready.
         with suppress(BrokenPipeError):
             os.write(ready, json.dumps({"problem": problem(error)}).encode() + b"\n")
     return EXIT_STATUS[error.kind]
@@ -78,9 +80,9 @@ def _take_hosted_variables() -> HostedStart | None:
 
 
 def _check_certificate(config: Config) -> None:
-    """Refuse unusable files from a flag or a variable before the node starts, joins or remembers them.
+    """Reject an unusable API certificate or key from a flag or a variable, before the node joins or saves the paths.
 
-    Files from `freecloud.toml` or an earlier start only cause a warning, so that the node can restart unattended.
+    Files from `freecloud.toml` or an earlier boot only cause a warning, so that the node can restart unattended.
     """
     if config.api.certificate is not None and config.api.certificate_is_given:
         from daemon.config.certificate_child import read_certificate
@@ -93,7 +95,7 @@ def _run(config: Config, hosted: HostedStart | None) -> None:
     from mesh.loop.clock import run
 
     raise_limit()
-    # The thread of the log needs the interpreter for moments, and at once: by default it waits 5 ms for a busy loop.
+    # The Raft log's writer thread needs the GIL briefly but promptly. By default it waits 5 ms for a busy event loop.
     sys.setswitchinterval(0.0002)
     run(run_node, config, hosted)
 
@@ -119,7 +121,7 @@ def _read_token(descriptor: str | None) -> str:
 
 if __name__ == "__main__":
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
-        # Ctrl-C before the node watches signals, in a join that nobody answers, say: it ends as SIGTERM would end it.
+        # Until the node handles signals itself, as during a slow join, let Ctrl-C end the process as SIGTERM does.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     write_when_asked()
     with container_lifetime():

@@ -40,11 +40,14 @@ REPEAT_S = 30.0
 """The interval between reports of one reason for waiting. `up --detach` gives up after 60 s of silence."""
 
 DETACHED_WAIT_S = 600.0
-"""In the foreground a node waits until it is stopped, because its service manager would only start it again."""
+"""The time for which a detached node keeps trying to join.
+
+A foreground node has no limit, because its service manager would only start it again.
+"""
 
 
 class AutoJoin:
-    """One attempt of a node without state to get into its mesh."""
+    """Polls the configured peers until one admits this new node, or until this node is to create the mesh."""
 
     def __init__(self, config: Config, identity: Identity, listeners: Listeners, ready: Ready) -> None:
         if not config.join_key:

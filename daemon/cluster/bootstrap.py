@@ -12,7 +12,7 @@ from mesh.errors import FreecloudError
 from mesh.peers.join_secret import NoMesh
 
 Answer = NoMesh | FreecloudError
-"""The result of asking a peer, unless it led to joining."""
+"""A peer's reply to a join request, other than an invite: the peer is in no mesh, or the request failed."""
 
 
 def others_of(peers: Sequence[str], own_address: str) -> list[str]:

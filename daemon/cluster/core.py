@@ -1,4 +1,4 @@
-"""The components of a trusted node that lie below every feature."""
+"""The components of a trusted node that all features share."""
 
 from __future__ import annotations
 
@@ -50,4 +50,4 @@ class NodeCore:
     tasks: BackgroundTasks
     is_ending: Callable[[], bool]
     started_at: float  # on trio's clock
-    untrusted_state: Callable[[NodeId], NodeState]  # of an untrusted node that has sent no report
+    untrusted_state: Callable[[NodeId], NodeState]  # the state of an untrusted node that has sent no report

@@ -1,13 +1,13 @@
-"""What peers said when they closed a link for good (`mesh.link.close_reason`), and what this node makes of it.
+"""Stops this node when its peers' close reasons (`mesh.link.close_reason`) show that it was removed or replaced.
 
-The ledger is the only authority (DESIGN idea 2), and a node that was removed is cut off from it: its peers' word is all
-that it can get. So it believes as many voters as, with itself, would have made a quorum: the removal was agreed on by
-at least so many others, and fewer could not have agreed on it. In a mesh of three that is one voter, which is trusted
-as every member is (it may crash, not lie); of five voters it takes two. An epoch that this node knows to be over
-says nothing: what was removed in it was given up with it.
+The cluster state is the only authority on membership, but a removed node can no longer read it. The node therefore
+accepts its removal once the voters that report it would form a quorum together with the node itself, because at least
+that many others must have committed it. That takes one report with three voters, and two with five. Trusted members are
+assumed to crash but not to lie. Reports from an earlier epoch are ignored, because a recovery may have undone the
+removal.
 
-That another start of this node lives, one peer proves by having heard both. A start that the ledger has named goes by
-the ledger: it ends for such a word only if the peer has read further, and found the other one named.
+One peer that has seen both copies is enough to prove that this node has a clone. A boot that is already registered
+stops only if the peer has a newer cluster state, in which the clone is registered.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mesh.security.trust import TrustStore
 
 
 class EvictionReports:
-    """Counts who said what, and ends this start when enough have."""
+    """Counts peers' reports that this node was removed or replaced, and stops the node when there are enough."""
 
     def __init__(
         self, ledger: Ledger, trust: TrustStore, standing: Standing, stop_with: Callable[[FreecloudError], None]
@@ -35,7 +35,7 @@ class EvictionReports:
         self._said_removed: set[NodeId] = set()
 
     def take(self, node_id: NodeId, word: LastWord) -> None:
-        """This peer has closed its link to us for good."""
+        """Handle a peer's reason for closing its link permanently, and stop this node if that proves its eviction."""
         peer = self._trust.get(node_id)
         mesh = self._ledger.state.mesh
         if peer is None or not peer.trusted or (mesh is not None and word.epoch < mesh.epoch):
@@ -43,17 +43,19 @@ class EvictionReports:
         match word.reason:
             case Reason.REMOVED:
                 self._said_removed.add(node_id)
-                # A node whose memory is gone knows no voters, and goes by the members that it was told to call.
+                # A node that lost its Raft state knows no voters, so it counts the members from its mesh file.
                 voters = self._ledger.quorum().voters or self._trust.members()
                 if len(self._said_removed.intersection(voters)) >= max(1, len(voters) // 2):
                     self._stop_with(removed())
             case Reason.TWIN | Reason.REPLACED if self._standing.is_registered and not self._standing.named.is_set():
-                pass  # by a copy that is as old as ours; whom it stood up for learns of us, and would end as well
+                # The peer has not applied our registration yet. The clone will stop when it sees that entry, so
+                # stopping here would end both.
+                pass
             case Reason.TWIN | Reason.REPLACED if not self._standing.named.is_set():
                 if (error := self._standing.hear_of_another(beside_another(peer.name))) is not None:
                     self._stop_with(error)
             case Reason.REPLACED if word.index > self._ledger.state.applied:
-                # Nobody links with it any more, so it would never read the entry that it has not read yet.
+                # Peers now reject this boot's links, so it would never receive the entry that replaced it.
                 self._stop_with(replaced(peer.name))
             case _:
                 pass

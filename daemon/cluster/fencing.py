@@ -1,7 +1,7 @@
-"""Whether this very start of this node still counts: registering it, and noticing that another copy took its place.
+"""Registers this boot in the cluster state, and fences the node if it was removed or replaced by a clone.
 
-The ledger knows one memory and one start of each node. Three things may go wrong, and each is told in words:
-the home is an old copy, the disk lost its log, or another copy of this home runs.
+The cluster state records one Raft log id and one boot per node. That detects three faults, each with its own message:
+the state directory is an old copy, the Raft log was lost, or another copy of the directory is running.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RETRY_AFTER_S = 2.0
 
 
 class Aside(Enum):
-    """What of a home is moved to lost+found when its memory does not count any more; the identity stays."""
+    """The paths in the state directory that move to lost+found before a resync. The node's identity is not moved."""
 
     LOG = "log"
     SNAPSHOTS = "snapshots"
@@ -42,11 +42,11 @@ class Aside(Enum):
 
 
 class StartOver(Exception):
-    """This home's memory does not count: it is moved aside, and the node begins as a learner.
+    """Raised when this node's Raft state is invalid: it moves to lost+found, and the node restarts as a learner.
 
     Args:
-        reason: Why, for a person.
-        is_given_up: It is the history of an epoch that the mesh has gone on without.
+        reason: The explanation for the user.
+        is_given_up: The state belongs to an epoch that the mesh abandoned in a recovery.
     """
 
     def __init__(self, reason: str, *, is_given_up: bool = False) -> None:
@@ -55,26 +55,27 @@ class StartOver(Exception):
 
 
 class NotTrusted(Exception):
-    """This node has joined as one that is not trusted: it needs nothing of what a start of another one makes."""
+    """Raised when the node has joined as an untrusted member, so that it restarts without Raft or gossip."""
 
 
 class Standing:
-    """Whether the ledger still knows this start, told from this node's own copy of it.
+    """Checks against the local cluster state whether this boot is still the node's registered boot.
 
-    A copy that lags names an earlier start of ours, or of a home that ours was copied from; so nothing but a removal is
-    judged before the copy has named this very start. From then on, any other name in its place is a later start.
+    A lagging cluster state shows an earlier boot, of this directory or of the one it was copied from. So until this
+    boot appears there, only a removal fences the node. After that, any other boot in its place is a later one, of a
+    clone.
     """
 
     def __init__(self, boot: BootMark) -> None:
         self._boot = boot
         self.named = trio.Event()
-        self.is_registered = False  # the ledger names it, which its copy does not tell yet
+        self.is_registered = False  # the registration is committed, but not yet applied locally
         self._is_asking = False
         self._beside: FencedError | None = None
 
     @contextmanager
     def asking(self) -> Iterator[None]:
-        """While the ledger is asked to name this start."""
+        """Mark this boot's registration as in flight for the duration of the block."""
         self._is_asking = True
         try:
             yield
@@ -82,20 +83,24 @@ class Standing:
             self._is_asking = False
 
     def hear_of_another(self, error: FencedError) -> FencedError | None:
-        """A peer hears another start of this node. Why this one has to end at once, or None: not while it may be named.
+        """Record that a peer sees a clone of this node. Return the error if this boot must stop now, or else None.
 
-        It would take the other one's place, and then end as well.
+        A boot does not stop while its registration is in flight: the entry could still fence the clone, and then both
+        would stop.
         """
         self._beside = error
         return None if self._is_asking else error
 
     def check_alone(self) -> None:
-        """Raises FencedError if a peer hears another start."""
+        """Raise FencedError if a peer has reported a running clone of this node."""
         if self._beside is not None:
             raise self._beside
 
     def judge(self, member: Member | None) -> FencedError | None:
-        """Why this start has to end, or None."""
+        """Return an error if this node's member record shows that it was removed or replaced, or else None.
+
+        Sets the `named` event when the record shows this boot.
+        """
         if member is None:
             return None
         if member.status is MemberStatus.REMOVED:
@@ -107,7 +112,7 @@ class Standing:
 
 
 def replaced(witness: str) -> FencedError:
-    """What a start is told whose place was taken by a copy of its home."""
+    """Build the error for a node that was replaced by a later boot from a copy of its state directory."""
     return FencedError(
         "another copy of this state directory has replaced this node",
         why=f"according to {witness}, that copy started later",
@@ -117,7 +122,7 @@ def replaced(witness: str) -> FencedError:
 
 
 def beside_another(witness: str) -> FencedError:
-    """What a start is told that is not known yet, when the one that is known answers beside it."""
+    """Build the error for an unregistered boot that finds another copy of the node already running."""
     return FencedError(
         "another copy of this state directory is running",
         why=f"{witness} is connected to that copy, which started first",
@@ -127,7 +132,7 @@ def beside_another(witness: str) -> FencedError:
 
 
 def removed() -> FencedError:
-    """What a node is told whose key the mesh does not take any more."""
+    """Build the error for a node that was removed from the mesh."""
     return FencedError(
         "this node was removed from the mesh",
         why="a removed node cannot rejoin with the same key",
@@ -137,13 +142,13 @@ def removed() -> FencedError:
 
 
 def check_not_removed(home: Home) -> None:
-    """Raises FencedError if an earlier start learnt that it was removed: nobody would tell this one any more."""
+    """Raise FencedError if an earlier boot recorded that this node was removed. Peers may not report it again."""
     if home.removed.exists():
         raise removed()
 
 
 def keep_in_mind(home: Home, error: FencedError) -> None:
-    """A removed node remembers it; its peers have closed their links and will not say it again."""
+    """Write a marker file if the error says that this node was removed, because peers may not report it again."""
     if error.stable_code == "fenced.removed":
         write_atomically(home.removed, b"")
 
@@ -158,11 +163,11 @@ async def register(
     doubt: CloneGuard,
     pulse: ChangeSignal,
 ) -> None:
-    """Tell the ledger about this start, as soon as there is a quorum to tell.
+    """Register this boot in the cluster state, retrying until there is a quorum.
 
     Raises:
-        StartOver: The home is an old copy; its memory has to be moved aside.
-        FencedError: Another copy of this home runs, or the node was removed.
+        StartOver: The state directory is an old copy, so its Raft state must be moved aside.
+        FencedError: Another copy of the state directory is running, or the node was removed.
     """
     while True:
         entry = RegisterBoot(node_id, start.boot, new_store, start.follows, doubt.doubted)
@@ -172,11 +177,13 @@ async def register(
         except RefusedError as error:
             standing.check_alone()
             if entry.copied and not doubt.doubted:
-                continue  # meanwhile its owner has opened an epoch from this very memory
+                continue  # the operator has meanwhile recovered the mesh from this Raft state
             if error.stable_code == "fenced.store" and ledger.is_leader and not new_store:
-                new_store = True  # of an earlier start that found no quorum; it leads by its owner's word alone
+                # An earlier boot created this log but found no quorum. The node leads only because the operator ran a
+                # recovery.
+                new_store = True
                 continue
-            # The former only voter still names itself after a recovery from another node, whose leader has refused it.
+            # After a recovery on another node, a former sole voter still lists only itself, but is not the leader.
             is_alone = ledger.is_leader and ledger.quorum().voters == (node_id,)
             raise _what_to_do(error, is_alone=is_alone) from error
         else:
@@ -184,7 +191,7 @@ async def register(
 
 
 def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedError:
-    """What a refused start does next: it gives up its memory only if others hold what it is to learn."""
+    """Choose the error for a rejected registration. Stale Raft state causes a resync, unless no other voter exists."""
     if error.stable_code in ("fenced.old", "fenced.store"):
         if not is_alone:
             return StartOver(f"{error.what} ({error.why})")
@@ -197,7 +204,7 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedErr
 
 
 async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, pulse: ChangeSignal) -> None:
-    """Tell the ledger what is new of this node."""
+    """Propose an update of this node's member record if its addresses, settings or feature level have changed."""
     member = ledger.state.members.get(node_id)
     if member is not None and (change := news(member, portrait)) is not None:
         await _insist(ledger, change, pulse)
@@ -206,7 +213,7 @@ async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, puls
 async def _insist(
     ledger: Ledger, entry: RegisterBoot | ChangeMember, pulse: ChangeSignal, before: Callable[[], None] = lambda: None
 ) -> None:
-    """Propose until it is in, or `before` raises; applied twice, it says the same."""
+    """Retry an idempotent proposal until it commits. `before` runs ahead of each attempt, and may raise to stop."""
     while True:
         before()
         seen = pulse.count
@@ -214,9 +221,9 @@ async def _insist(
             await ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
         except (UnavailableError, OutcomeUnknown, ExhaustedError) as error:
             if error.stable_code == "limit.entry":
-                raise  # no time makes it smaller
-            # No quorum now, or its clients' changes wait for one and leave no room. Whatever changes may have brought
-            # one; the time limit is for what changes nothing here.
+                raise  # the entry is too large, so a retry cannot help
+            # There is no quorum, or waiting client proposals fill the queue. Retry after any change, which may mean a
+            # quorum; the timeout covers changes that this node does not see.
             with trio.move_on_after(RETRY_AFTER_S):
                 await pulse.wait_after(seen)
         else:
@@ -224,16 +231,16 @@ async def _insist(
 
 
 def forget_beginnings(home: Home) -> None:
-    """Remove the memory that was made for a node that turned out to be no trusted one: nothing was ever in it."""
+    """Delete the empty Raft state that was created before the node learned that it had joined as untrusted."""
     for part in (Aside.LOG, Aside.SNAPSHOTS, Aside.PARTS):
         shutil.rmtree(home.root / part.value)
     home.prepare()
 
 
 def move_aside(home: Home, stamp: str) -> str:
-    """Move the memory to lost+found/STAMP; nothing is ever deleted there. Returns the folder.
+    """Move the Raft state to lost+found/STAMP and return that path. The daemon never deletes anything there.
 
-    The log goes first: whatever a crash leaves of the rest, the next start has another store, and with it no vote.
+    The log moves first, so after a crash midway the next boot has a new log id and cannot vote.
     """
     folder = home.lost_and_found / stamp
     folder.mkdir(mode=0o700, parents=True)

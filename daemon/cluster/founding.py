@@ -1,4 +1,4 @@
-"""Making a mesh: the first entry, with this node as its founder and the first generation of each mesh key."""
+"""Builds the first log entry of a new mesh, with this node as its founder and the first generation of each mesh key."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def new_mesh_id() -> MeshId:
 def founding_entry(
     mesh_id: MeshId, config: Config, identity: Identity, boot: BootMark, mesh_address: str, now_ms: int
 ) -> CreateMesh:
-    """The entry that begins every ledger."""
+    """Build the `CreateMesh` entry, with this node as the only member and with new gossip and data keys."""
     founder = Member(
         node_id=identity.node_id,
         name=config.name,

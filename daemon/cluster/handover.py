@@ -1,7 +1,7 @@
-"""A voter leaves the voters before its key is refused, where the others could not decide that without it.
+"""Demotes a voter before it is removed from the mesh, when the other voters would have no quorum without it.
 
-Of two voters both have to agree on the next configuration: whoever removed one at once would leave the other without a
-quorum for ever. Whoever leads cannot leave the voters, so it is asked to hand over first.
+With two voters, both must commit the next configuration, so revoking one's key first would leave the other permanently
+without a quorum. A leader cannot be demoted, so it is first asked to transfer leadership.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from mesh.versioned import Codec
 SUCCESSION = Codec()
 
 ASK_AGAIN_S = 0.5
-"""A leader that could not hand over may be able to a moment later, and nobody is told of that."""
+"""The retry interval for a leadership transfer. No event signals when a failed transfer becomes possible."""
 
 
 @SUCCESSION.message("succession.hand-over")
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Have another voter lead."""
+    """A request that the leader transfer leadership to another voter."""
 
 
 @SUCCESSION.message("succession.handed-over")
@@ -43,7 +43,7 @@ HAND_OVER = Method(
 
 
 class VoterHandover:
-    """Takes one member out of the voters, from any node."""
+    """Removes a member from the Raft voters, transferring leadership first if needed. It works from any node."""
 
     def __init__(self, ledger: Ledger, peers: Peers, server: RpcServer, pulse: ChangeSignal) -> None:
         self._ledger = ledger
@@ -52,10 +52,10 @@ class VoterHandover:
         server.register(HAND_OVER, self._serve)
 
     async def retire(self, member: Member, *, deadline: float) -> None:
-        """Drain this other member, and return when it is no voter any more.
+        """Drain another member, and wait until it is no longer a voter.
 
         Raises:
-            UnavailableError: It still is one; it goes on draining.
+            UnavailableError: The member is still a voter at the deadline; it keeps draining.
             NoQuorumError: Nothing was changed.
         """
         drain = ChangeMember(member.node_id, None, None, True, None, None, 0, None, None)

@@ -1,4 +1,4 @@
-"""Invites: making tokens for joiners. `daemon.cluster.join_handler` admits who comes with one."""
+"""Creates invite tokens for new nodes. `daemon.cluster.join_handler` admits the nodes that present them."""
 
 from __future__ import annotations
 
@@ -26,11 +26,14 @@ PINS_MAX = 3
 SECRET_BYTES = 16
 
 GUESTS_LEVEL = 5
-"""From this feature level on all members know that one may be no trusted one."""
+"""The first feature level at which all members support untrusted nodes."""
 
 
 def check_invite(*, uses: int, life_ms: int) -> None:
-    """Raises UsageError for more than the ledger would agree to, which names no limit and costs an entry."""
+    """Raise UsageError if an invite's uses or lifetime exceed the limits.
+
+    The state machine would reject the invite too, but that costs a log entry and its error does not name the limit.
+    """
     if uses > INVITE_USES_MAX:
         raise UsageError(f"an invite must allow 1 to {INVITE_USES_MAX} uses", code="limit.invite")
     if life_ms > INVITE_LIFE_MS_MAX:
@@ -40,11 +43,13 @@ def check_invite(*, uses: int, life_ms: int) -> None:
 def make_invite(
     core: NodeCore, gossip: Gossip, *, uses: int, labels: Labels, trusted: bool = True
 ) -> tuple[str, Invite]:
-    """(the token as one line, the entry's invite). The secret is in the token alone; when it expires, apply decides.
+    """Return an encoded invite token, and the invite record for the caller to propose.
+
+    Only the token contains the secret. The expiry time is set when the entry is applied.
 
     Raises:
-        UnavailableError: This node's copy of the ledger does not know it: nobody could be pointed to it. Or a member's
-            program does not know yet what is not trusted.
+        UnavailableError: This node is not in its local cluster state yet, or the invite is for an untrusted node and
+            some member's version does not support those.
     """
     secret, invite = new_invite(core.identity.node_id, uses=uses, labels=labels, trusted=trusted)
     state = core.ledger.state
@@ -63,7 +68,7 @@ def make_invite(
 
 
 def new_invite(issuer: NodeId, *, uses: int, labels: Labels, trusted: bool) -> tuple[bytes, Invite]:
-    """Return a random secret, and the invite that it proves."""
+    """Return a random secret, and an invite record with the public key derived from it."""
     secret = secrets.token_bytes(SECRET_BYTES)
     invite = Invite(
         token_id=secrets.token_hex(8),
@@ -80,7 +85,10 @@ def new_invite(issuer: NodeId, *, uses: int, labels: Labels, trusted: bool) -> t
 
 
 def _pins(core: NodeCore, gossip: Gossip) -> list[InvitePin]:
-    """Pin this node, then up to two other trusted members: gateways first, then members that are alive."""
+    """Choose the members whose identities and addresses go into a token.
+
+    This node comes first, then up to two other trusted members: gateways before members that are merely alive.
+    """
     views = gossip.view()
     members = core.ledger.state.active_members()
     me = members.get(core.identity.node_id)

@@ -1,4 +1,4 @@
-"""The desk where joiners are admitted."""
+"""Handles the join requests of new nodes, on an existing member."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ if TYPE_CHECKING:
     from mesh.peers.join_secret import InviteOffer
 
 SPENT = frozenset({"invite.voided", "invite.expired", "invite.used-up"})
-"""What the ledger says of a token for good."""
+"""The error codes which mean that an invite token is permanently unusable."""
 
 SECRET_INVITE_MS = 120_000
 """The lifetime of the invite that a node gets for proving the join secret. It uses the invite at once."""
 
 
 class JoinHandler:
-    """Admits who proved to hold a token; the ledger decides, this only asks it (attack 1)."""
+    """Proposes the admission of nodes that have proved they hold an invite token. The state machine decides on each."""
 
     def __init__(self, ledger: Ledger, identity: Identity, keys: KeyHolder) -> None:
         self._ledger = ledger
         self._identity = identity
         self._keys = keys
-        self._refused: dict[str, RefusedError] = {}  # tokens and members, and what the ledger has said of them
+        self._refused: dict[str, RefusedError] = {}  # permanent rejections, by token id or node id
 
     @property
     def mesh_id(self) -> MeshId:
@@ -44,16 +44,17 @@ class JoinHandler:
         return mesh.mesh_id if mesh else MeshId("")
 
     async def invite_key(self, token_id: str, deadline: float) -> bytes | None:
-        """The public key of the invite; the local copy may be behind, so "unknown" is asked of the leader first."""
+        """Return an invite's public key, or None if the invite is still unknown after catching up with the leader."""
         if token_id not in self._ledger.state.invites:
             await self._ledger.read_barrier(deadline=deadline)
         invite = self._ledger.state.invites.get(token_id)
         return invite.public_key if invite else None
 
     async def check(self, request: VerifiedJoin, deadline: float) -> None:
-        """Refuse what the ledger has refused for good; a member gets the same answer as ever, whatever its token.
+        """Raise the cached error if this token or node was permanently rejected before.
 
-        Each use is an entry, and a token that is worth nothing any more may be known to anybody.
+        Each admission attempt costs a log entry, and a spent token may be public. For a known member only its node id
+        is checked, so that it gets the same answer with any token.
         """
         if not self._refused.keys() & {request.token_id, request.node_id}:
             return
@@ -64,7 +65,7 @@ class JoinHandler:
             raise RefusedError(known.what, why=known.why, hint=known.hint, code=known.stable_code)
 
     async def admit(self, request: VerifiedJoin, deadline: float) -> bytes:
-        """Propose the admission and answer with the welcome."""
+        """Commit the node's admission through Raft, and return the encoded `Welcome`."""
         try:
             return await self._admit(request, deadline)
         except RefusedError as error:
@@ -111,7 +112,7 @@ def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHand
 
         if (mesh := ledger.state.mesh) is None:
             raise UnavailableError("the node has not loaded the cluster state yet")
-        deadline = trio.current_time() + ANSWER_S - 1  # so that the joiner hears the reason for a failure
+        deadline = trio.current_time() + ANSWER_S - 1  # leaves time to send the joining node an error
         secret, invite = new_invite(identity.node_id, uses=1, labels=(), trusted=True)
         committed = await ledger.propose(AddInvite(invite, life_ms=SECRET_INVITE_MS), deadline=deadline)
         await ledger.wait_index(committed.index, deadline=deadline)
@@ -126,7 +127,7 @@ def secret_handler(ledger: Ledger, identity: Identity, key: bytes) -> SecretHand
 
 
 def member_of(profile: JoinProfile, node_id: NodeId) -> Member:
-    """The member that a joiner describes itself as; what the invite grants is put in by apply."""
+    """Build a member record from a joining node's profile. The invite's rights are added when the entry is applied."""
     return Member(
         node_id=node_id,
         name=profile.name,

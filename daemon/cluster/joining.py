@@ -1,4 +1,4 @@
-"""The joiner's side of admission: prove the token, learn the mesh, keep what a restart needs."""
+"""The joining node's side of admission: presents the invite token, and saves the reply in the mesh file."""
 
 from __future__ import annotations
 
@@ -26,28 +26,30 @@ from mesh.transports.address import public_url_of
 from mesh.transports.dial import URL_DIAL_S
 
 JOIN_TIMEOUT_S = 30.0
-"""All members of the token together; one admission takes well under a second."""
+"""The total timeout for trying all members listed in a token. One admission takes well under a second."""
 
 GATEWAY_JOIN_TIMEOUT_S = URL_DIAL_S + 15.0
-"""For a token with a gateway, whose host may have to start first."""
+"""The join timeout when the token lists a gateway, whose host may have to start first."""
 
 LOOK_S = 5.0
-"""For a member that comes back: its mesh may be down, and then it starts without it."""
+"""The timeout for a restarting member to ask whether it was removed. If the mesh is down, the member starts anyway."""
 
 USED_UP_HINT = "create a new token with `freecloud invite`; add --uses N to invite several nodes with one token"
 
 
 def check_home(config: Config, home: Home) -> None:
-    """Whoever started a mesh of their own here first hears of that at once, whether its daemon runs or not.
+    """Check that the join token, if there is one, is for the mesh that the state directory belongs to.
+
+    This needs no lock, so the user gets the error even while another daemon is using the directory.
 
     Raises:
-        InviteRefused: The token is none.
-        RefusedError: The home belongs to another mesh.
+        InviteRefused: The token is malformed.
+        RefusedError: The state directory belongs to another mesh.
     """
     if not config.join_token:
         return
     mesh_id = decode_token(config.join_token).mesh_id
-    with suppress(DamagedError):  # then it says nothing, and may be made anew
+    with suppress(DamagedError):  # a damaged mesh file may be rebuilt later
         if (known := load_mesh_file(home)) is not None:
             check_token(known, mesh_id, home)
 
@@ -62,26 +64,22 @@ async def belong(
     *,
     remembers: bool,
 ) -> MeshFile | None:
-    """The mesh that this home belongs to, joining one if a token or peers were given.
+    """Load the mesh file. If there is none, join a mesh through the configured token or peers.
 
     Args:
-        config: May hold a token.
-        home: Holds the mesh file.
-        identity: Of this node.
-        boot: This start.
-        listeners: Bound, and not served yet.
-        ready: Told whom a joiner asks.
-        remembers: The log holds something: a damaged mesh file is written anew from what it says.
+        listeners: Bound, but not yet serving.
+        ready: Receives progress messages during a join.
+        remembers: The Raft log is not empty, so a damaged mesh file can be rebuilt from it.
 
     Returns:
-        None if it is to found its own, or to look into its log.
+        The mesh file, or None if the caller must find the mesh in its Raft log or create a new one.
 
     Raises:
-        DamagedError: The mesh file is damaged, and there is no log to make it anew from.
-        InviteRefused: The token admits nobody (any more).
-        RefusedError: The home belongs to another mesh.
-        UnreachableError, NoQuorumError: Not now; the same token may be tried again.
-        UsageError: The others could not call this node where it listens.
+        DamagedError: The mesh file is damaged, and there is no log to rebuild it from.
+        InviteRefused: The token is invalid or no longer usable.
+        RefusedError: The state directory belongs to another mesh.
+        UnreachableError, NoQuorumError: A temporary failure; the same token may be tried again.
+        UsageError: The other nodes could not reach this node's listen address.
     """
     try:
         known = load_mesh_file(home)
@@ -107,7 +105,7 @@ async def belong(
 
 
 def _profile_for(token: InviteToken, profile: JoinProfile) -> JoinProfile:
-    """Omit a gateway's URL if the member may be too old for URLs. The gateway records it after it has joined."""
+    """Omit this node's gateway URL if the admitting member may be too old for URLs. It is recorded after the join."""
     return profile if token.urls else replace(profile, addresses=profile.addresses[:1])
 
 
@@ -143,14 +141,15 @@ def _places(token: InviteToken) -> list[str]:
 
 
 def renamed_notice(wished: str, name: str) -> str:
-    """What a joiner should know whose name another member has, or had; "" for one that is called as it wished."""
+    """Return a notice that the node was renamed because its requested name was taken, or "" if it got that name."""
     return "" if name == wished else f"the name {wished} is taken in this mesh, so this node is named {name}"
 
 
 async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:
-    """Whoever was removed while it was down hears of it here alone, for links are closed to it.
+    """Repeat the join request to find out whether this node was removed while it was down.
 
-    A member hears "a member already", and spends no use; whatever else the answer is, it goes on as the member it was.
+    Peers reject a removed node's links, so it cannot read its removal from the log. An existing member's request does
+    not count as a use of the token. All other errors are ignored.
 
     Raises:
         FencedError: This node was removed.
@@ -163,7 +162,7 @@ async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: 
 
 
 def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address: str) -> JoinProfile:
-    """What a joiner says of itself."""
+    """Build the description of this node that is sent in a join request."""
     return JoinProfile(
         name=config.name,
         certificate=identity.certificate,
@@ -181,9 +180,9 @@ def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address:
 
 
 def with_matching_passphrase(config: Config, home: Home) -> Config:
-    """Switch to the raw passphrase if the other one does not decrypt this node's key.
+    """Switch to the raw passphrase if the normalized one does not decrypt this node's key.
 
-    A key may have been encrypted with the byte order mark or the carriage return as part of its passphrase.
+    A key may have been encrypted with a byte order mark or a carriage return as part of its passphrase.
     """
     if config.raw_passphrase in (b"", config.passphrase):
         return config
@@ -197,11 +196,11 @@ def with_matching_passphrase(config: Config, home: Home) -> Config:
 
 
 def identity_of(home: Home, passphrase: bytes) -> Identity:
-    """The identity that lies in this home; the first start makes it."""
+    """Load this node's identity from the state directory, or create it on the first boot."""
     try:
         return load_identity(home.identity, passphrase)
     except MissingError:
         if home.mesh.exists() or any(home.log.iterdir()):
-            # What lies here is sealed under that key; a new one would make it a stranger in its own home.
+            # The existing data is encrypted with the missing key, so a new identity could not read it.
             raise DamagedError(f"this node's key is missing from {home.identity}", hint=RESTORE) from None
         return create_identity(home.identity, passphrase)

@@ -1,7 +1,7 @@
-"""A program does not follow a mesh beyond its own feature level.
+"""Stops a node from applying the log once the mesh's feature level is higher than its version supports.
 
-A level also changes what entries mean that an older program can read: it would apply them by its own rules, and have
-another ledger than everybody else, long before it met one that it cannot read.
+A new level can also change the meaning of existing entry types. An older version would apply those by its own rules,
+and diverge from the other nodes long before it met an entry that it cannot decode.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from mesh.errors import UpgradeNeeded
 
 
 class KnownLevels(LedgerState):
-    """`apply`, `check` and `restore` raise UpgradeNeeded, and change nothing, where the level would be too high."""
+    """A cluster state that rejects feature levels above the one that this version supports.
+
+    For such a level, `apply`, `check` and `restore` raise UpgradeNeeded and change nothing.
+    """
 
     def __init__(self, parts: Iterable[Part] = ()) -> None:
         super().__init__(parts=parts)
@@ -32,7 +35,10 @@ class KnownLevels(LedgerState):
 
 
 def _set_level(facts: Facts, entry: CreateMesh | RaiseFeatureLevel, context: Context) -> Result:
-    """What counts is the outcome: a level that is refused stops nobody."""
+    """Apply an entry that sets the feature level; undo it and raise UpgradeNeeded if the new level is unsupported.
+
+    An entry that the state machine rejects leaves the level unchanged, and so does not stop the node.
+    """
     if isinstance(entry, CreateMesh):
         _check_level(facts.mesh or entry.mesh)
     before = facts.mesh

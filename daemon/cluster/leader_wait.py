@@ -1,4 +1,4 @@
-"""How long a change waits for a leader before its caller is told that there is none."""
+"""Chooses how long a write to the cluster state waits for a leader before it fails."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 
 CHANGE_S = 10.0
-"""For an election and a slow disk, several times over."""
+"""The default timeout for a write to the cluster state. It covers an election and a slow disk several times over."""
 
 CUT_OFF_AFTER_S = 5.0
 CUT_OFF_CHANGE_S = 2.0
-"""A node that heard no leader for so long and reaches too few voters to have one is in a minority, and says so soon."""
+"""The shorter write timeout in a minority partition: no leader for `CUT_OFF_AFTER_S`, and no quorum reachable."""
 
 
 def change_deadline(core: NodeCore, patience_s: float = CHANGE_S) -> float:
-    """Until when a change that is asked for now may wait."""
+    """Return the deadline for a write to the cluster state. It is shorter if this node is in a minority partition."""
     ledger = core.ledger
     quorum = ledger.quorum()
     leaderless_s = min(ledger.age(), trio.current_time() - core.started_at)

@@ -1,8 +1,8 @@
-"""What the clock of the mesh's leader says: API tokens live by it, wherever they are made and asked for.
+"""Estimates the Raft leader's wall clock, by which every node checks the expiry of API tokens.
 
-The ledger has their ends in the leader's time (`consensus.ledger.apply_credentials`), and two machines' clocks may
-differ by hours. The leader is asked when somebody comes with a token, once a minute at most; in between, and while
-there is no leader, a clock of this machine that nobody can set counts on from what it said.
+Expiry times are stored in the leader's time (`consensus.ledger.apply_credentials`), and two machines' clocks may differ
+by hours. The leader is queried when a client presents a token, about once a minute at most. Between queries, and while
+there is no leader, the local monotonic clock advances the last answer.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ CLOCK = Codec()
 @CLOCK.message("clock.read")
 @dataclass(frozen=True, slots=True)
 class ReadClock:
-    """What time is it there?"""
+    """A request for a node's wall-clock time."""
 
 
 @CLOCK.message("clock.time")
@@ -54,18 +54,18 @@ class LeadersClock:
         self._ledger = ledger
         self._peers = peers
         self._wall_ms = wall_ms
-        self._ahead_ms: int | None = None  # of the clock that nobody can set
+        self._ahead_ms: int | None = None  # the leader's wall clock minus the local monotonic clock
         self._asked: tuple[NodeId, float] | None = None
         self._asking = trio.Lock()
         server.register(READ_CLOCK, self._serve)
 
     async def now_ms(self) -> int:
-        """Milliseconds since the epoch by it; by this machine's own clock where no leader was ever heard."""
+        """Return the leader's Unix time in milliseconds, or this machine's if no leader has answered yet."""
         if self._ledger.is_leader:
             return self._wall_ms()
         leader = self._ledger.leader
         if self._asking.locked() or (leader is not None and self._is_due(leader)):
-            async with self._asking:  # who comes meanwhile waits for the answer
+            async with self._asking:  # concurrent callers share one query
                 leader = self._ledger.leader
                 if leader is not None and self._is_due(leader):
                     await self._ask(leader)

@@ -1,6 +1,6 @@
-"""Keeps what depends on the ledger in step with it: whom links trust, who gossips, which keys seal, whom to call.
+"""Propagates the cluster state to the trust store, gossip's members and keys, the address book and the mesh file.
 
-Nothing is decided here. The ledger says who is a member; this carries it to the parts that must know.
+This module makes no membership decisions; it only passes on those that Raft has committed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from mesh.transports.kinds import Transport
 
 
 class LedgerSync:
-    """Three tasks: one follows the ledger, one follows gossip, one writes down whom to call after a restart."""
+    """Updates links, gossip and the mesh file from the cluster state, and learns members' addresses from gossip."""
 
     def __init__(
         self,
@@ -83,14 +83,14 @@ class LedgerSync:
         self._saved: MeshFile | None = None
 
     async def follow_ledger(self) -> None:
-        """Apply every change of the ledger, at once."""
+        """Call `apply` after every change of the cluster state, until cancelled."""
         async with self._ledger.watch() as changes:
             self.apply()
             async for _ in changes:
                 self.apply()
 
     def apply(self) -> None:
-        """Carry the ledger as it is now to everyone who must know."""
+        """Update the trust store, gossip and addresses from the cluster state, or stop this node if it is fenced."""
         state = self._ledger.state
         members = state.active_members()
         fenced = self._standing.judge(state.members.get(self._identity.node_id))
@@ -116,7 +116,7 @@ class LedgerSync:
         self._pulse.beat()
 
     async def keep_mesh_file(self) -> None:
-        """Keep whom to call after a restart; in a task of its own, for no link and no heartbeat may wait for a disk."""
+        """Keep the mesh file up to date. This is a separate task, so that links and heartbeats never wait for disk."""
         async with self._ledger.watch() as changes:
             await self._save()
             async for _ in changes:
@@ -132,14 +132,14 @@ class LedgerSync:
                     self._pulse.beat()
 
     async def _follow_links(self) -> None:
-        """Take a trusted member's addresses from its hello, which needs no quorum."""
+        """Learn trusted members' addresses from their link handshakes, which works without a quorum."""
         with self._peers.watch_links() as links:
             async for event in links:
                 if isinstance(event, LinkOpened) and self._trust.role_ok(event.node_id, Role.TRUSTED):
                     self.addresses.set_announced(event.node_id, event.hello.addresses)
 
     async def search_lan(self, config: Config, mesh_id: MeshId, listen: str, known: Iterable[Member]) -> None:
-        """Look for missing members by mDNS. `known` are those of the last run, because the ledger may be empty."""
+        """Look for missing members by mDNS. `known` lists the last boot's members, for an empty cluster state."""
         if not config.network.mdns or config.hosted or is_loopback(listen) or is_loopback(config.advertise or listen):
             return
         from daemon.cluster.discovery.lan import LanDiscovery
@@ -163,7 +163,7 @@ class LedgerSync:
             self._events.add("node.discovery", f"found {self._name(node_id)} at {address} on the LAN")
 
     def _hint(self, node_id: NodeId, address: str) -> bool:
-        """Dial a member at an address where it was heard, unless it has a TCP link. Return whether that is new."""
+        """Dial a member at a discovered address, unless it has a TCP link. Return whether the address was added."""
         is_new = self._peers.transport_of(node_id) is not Transport.TCP and self.addresses.add_hint(node_id, address)
         if is_new:
             self._peers.peer_seen(node_id)
@@ -221,12 +221,12 @@ class LedgerSync:
                 self._events.add("leader.lost", "the mesh has no leader")
             else:
                 status = self._ledger.status()
-                term = term_in_epoch(status.term)  # 0 for who follows the ledger, and takes no part in elections yet
+                term = term_in_epoch(status.term)  # 0 on a node that follows the log but does not vote yet
                 when = f"epoch {epoch_number(status.epoch)}" + (f", term {term}" if term else "")
                 self._events.add("leader.elected", f"{self._name(leader)} is the leader ({when})")
 
     async def _save(self) -> None:
-        """Written only when members come, go or move."""
+        """Write the mesh file if its content, such as the members or their addresses, has changed."""
         state = self._ledger.state
         active = state.active_members()
         me = active.get(self._identity.node_id)
@@ -239,10 +239,10 @@ class LedgerSync:
             try:
                 await trio.to_thread.run_sync(save_mesh_file, self._home.mesh, content)
             except NoSpace:
-                return  # the old one still names members to call; the next change is written with this one
+                return  # the old file still lists members to dial; the next change retries the write
             self._saved = content
 
     def _name(self, node_id: NodeId) -> str:
-        """Just after a start the ledger may be empty still; links know the members that the last start knew."""
+        """Return a member's name. Fall back to the trust store, because the cluster state may be empty at startup."""
         known = self._ledger.state.members.get(node_id) or self._trust.get(node_id)
         return known.name if known else node_id[:8]

@@ -19,17 +19,17 @@ from mesh.names import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What gossip last heard of a member."""
+    """A member's liveness and latest gossip record, as seen from this node."""
 
     state: NodeState
     record: NodeRecord | None
-    age_s: float | None  # since it was known to be as its record says
-    heard_s: float | None  # since anything of its own arrived here
-    direct: bool  # False: others alone reach it
+    age_s: float | None  # seconds since the record was last known to be current
+    heard_s: float | None  # seconds since this node last received anything from the member
+    direct: bool  # False if the member is reachable only through other nodes
 
 
 def observed(core: NodeCore, node_id: NodeId) -> Observed:
-    """This member as gossip sees it; this very node is alive and its facts are fresh."""
+    """Return a member's liveness and latest gossip record. The local node always counts as alive and up to date."""
     view: MemberView | None = core.views.view().get(node_id)
     if node_id == core.identity.node_id:
         return Observed("alive", view.record if view else None, 0.0, 0.0, True)
@@ -40,7 +40,8 @@ def observed(core: NodeCore, node_id: NodeId) -> Observed:
         heard_s = None if silent_s == inf else round(silent_s, 3)
         return Observed(core.untrusted_state(node_id), None, None, heard_s, True)
     now = trio.current_time()
-    is_dated = view.record is not None and view.record_heard_at != -inf  # not so if the ledger kept it for a sleeper
+    # A sleeping node's record may come from the cluster state, and then has no receive time.
+    is_dated = view.record is not None and view.record_heard_at != -inf
     age_s = round(max(0.0, now - view.record_heard_at), 3) if is_dated else None
     heard_s = min(max(0.0, now - view.heard_at), core.peers.silent_s(node_id))
     known_s = None if heard_s == inf else round(heard_s, 3)
@@ -50,7 +51,7 @@ def observed(core: NodeCore, node_id: NodeId) -> Observed:
 
 
 def state_of(core: NodeCore, member: Member) -> NodeState:
-    """How a member is, as people are told: what gossip sees, unless the ledger knows more."""
+    """Return a member's state for display: its gossip state, unless it is removed, or alive and draining."""
     if member.status is MemberStatus.REMOVED:
         return "removed"
     seen = observed(core, member.node_id).state
@@ -58,10 +59,10 @@ def state_of(core: NodeCore, member: Member) -> NodeState:
 
 
 def find_member(core: NodeCore, name: str) -> Member:
-    """The member of this name or id (or the id's beginning, if that is unique).
+    """Return the member with this name, id, or unique id prefix of at least four characters.
 
     Raises:
-        MissingError: None, or more than one.
+        MissingError: No member matches, or several do.
     """
     members = core.ledger.state.members
     exact = [member for member in members.values() if name in (member.name, member.node_id)]
@@ -73,6 +74,6 @@ def find_member(core: NodeCore, name: str) -> Member:
 
 
 def living_in(core: NodeCore) -> set[NodeId]:
-    """The members that answer, as far as this node can tell."""
+    """Return the active members that this node sees as alive or suspect."""
     members = core.ledger.state.active_members()
     return {node_id for node_id in members if observed(core, node_id).state in ("alive", "suspect")}

@@ -1,7 +1,7 @@
-"""Which mesh this home belongs to: founding one, joining one, coming back to one.
+"""The mesh file, which records the mesh that a state directory belongs to, and the join reply that it is built from.
 
-The file `mesh` in the home names the mesh and the members that were known last, so that a node that starts has someone
-to call before its copy of the ledger says anything. It is a hint for dialling, never an authority.
+The file `mesh` lists the last known members, so that a starting node has peers to dial before its cluster state is
+loaded. It is only a hint: the cluster state is the authority.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from mesh.security.trust import TrustedPeer
 from mesh.versioned import Codec, Limits
 
 LIED = "lied"
-"""The label of a guest that gave wrong proofs: the day. It stays when somebody takes the guest back."""
+"""The label of an untrusted node that returned wrong storage proofs. It holds the date, and outlasts the drain."""
 
 SLEEPS_LABEL = ("sleeps", "true")
-"""Tells a starting node which members not to dial before its ledger is up to date."""
+"""The label of a node that may sleep. A starting node does not dial those until its cluster state is up to date."""
 
 WELCOME = Codec(Limits(total_bytes_max=16 * 1024 * 1024, bytes_max=1024 * 1024))
 
@@ -31,11 +31,11 @@ WELCOME = Codec(Limits(total_bytes_max=16 * 1024 * 1024, bytes_max=1024 * 1024))
 @WELCOME.message("daemon.welcome")
 @dataclass(frozen=True, slots=True)
 class Welcome:
-    """What a joiner is told: which mesh, under which name, whom to call, and the keys sealed to it."""
+    """The reply to a successful join: the mesh id, the node's name, the members, and the mesh keys encrypted for it."""
 
     mesh_id: MeshId
     epoch: int
-    index: int  # of the admission
+    index: int  # the log index of the admission
     name: str
     members: tuple[Member, ...]
     keys: tuple[KeyGeneration, ...]
@@ -47,32 +47,32 @@ CHECKSUM_BYTES = 16
 NOT_TOLD = BootMark(b"", 0, b"")
 
 TOLD_TO_GUESTS_MAX = 256
-"""Whoever takes over a guest's machine learns where so many others are, at most."""
+"""The most members disclosed to an untrusted node, which limits the addresses that leak if it is compromised."""
 
 
 @MESH_FILE.message("daemon.mesh-file")
 @dataclass(frozen=True, slots=True)
 class MeshFile:
-    """What a restart begins with."""
+    """The content of the file `mesh`: the mesh id, members and keys that a node needs to reconnect after a restart."""
 
     mesh_id: MeshId
     epoch: int
-    founder: bool  # this node made the mesh; true only until its ledger's first entry is applied
+    founder: bool  # unused, but part of the stored format
     name: str
     members: tuple[Member, ...]
-    keys: tuple[KeyGeneration, ...]  # only what is sealed to this node
+    keys: tuple[KeyGeneration, ...]  # only the shares that are encrypted for this node
 
     @property
     def is_guest(self) -> bool:
-        """Whether this home's node is a member that is not trusted."""
+        """Whether this node is an untrusted member."""
         return any(member.name == self.name and not member.trusted for member in self.members)
 
 
 def load_mesh_file(home: Home) -> MeshFile | None:
-    """What this home belongs to, or None for a fresh one.
+    """Read the mesh file, or return None if the state directory has none.
 
     Raises:
-        DamagedError: The file is not what was written.
+        DamagedError: The file fails its checksum or cannot be decoded.
     """
     try:
         stored = home.mesh.read_bytes()
@@ -94,7 +94,7 @@ def load_mesh_file(home: Home) -> MeshFile | None:
 
 
 def others_in(home: Home) -> bool:
-    """Whether another node is known that everything could be learnt from; a file that cannot be read knows none."""
+    """Return whether the mesh file lists another trusted node to resync from; False if the file is damaged."""
     try:
         known = load_mesh_file(home)
     except DamagedError:
@@ -103,11 +103,11 @@ def others_in(home: Home) -> bool:
 
 
 def guest_in(home: Home) -> MeshFile | None:
-    """What a node that is not trusted knows; None in the home of any other, or if that cannot be told."""
+    """Return the mesh file if it shows that this node is untrusted; None otherwise, or if the file is damaged."""
     try:
         known = load_mesh_file(home)
     except DamagedError:
-        return None  # whoever starts as any node tells it
+        return None  # the startup path for trusted nodes reports the damage
     return known if known is not None and known.is_guest else None
 
 
@@ -121,13 +121,13 @@ def _checksum(content: bytes) -> bytes:
 
 
 def from_welcome(welcome: bytes) -> MeshFile:
-    """What a joiner was told, as what it keeps."""
+    """Decode a join reply into the mesh file that the new node saves."""
     told = WELCOME.decode(welcome, Welcome)
     return MeshFile(told.mesh_id, told.epoch, False, told.name, told.members, told.keys)
 
 
 def own_shares(keys: Iterable[KeyGeneration], node_id: NodeId) -> tuple[KeyGeneration, ...]:
-    """Each generation with this node's share alone."""
+    """Return the generations of the mesh keys, each reduced to the copy that is encrypted for `node_id`."""
     return tuple(
         replace(key, shares=mine)
         for key in sorted(keys, key=lambda key: (key.purpose, key.generation))
@@ -136,7 +136,7 @@ def own_shares(keys: Iterable[KeyGeneration], node_id: NodeId) -> tuple[KeyGener
 
 
 def told_to_guests(members: Iterable[Member]) -> tuple[Member, ...]:
-    """What a member that is not trusted learns of the others: keys and addresses of trusted ones, and nothing else."""
+    """Return the member list for an untrusted node: the trusted members' keys and addresses, without their metadata."""
     trusted = sorted((member for member in members if member.trusted), key=lambda member: member.node_id)
     return tuple(
         replace(member, name="", zone="", provider="", labels=(), boot=NOT_TOLD, joined_ms=0, away_until_ms=0)
@@ -145,7 +145,7 @@ def told_to_guests(members: Iterable[Member]) -> tuple[Member, ...]:
 
 
 def check_token(known: MeshFile, mesh_id: MeshId, home: Home) -> None:
-    """A home joins once; the same mesh again is a resume, another one is refused."""
+    """Raise RefusedError if a token's mesh id differs from the mesh that the state directory has already joined."""
     if known.mesh_id != mesh_id:
         raise RefusedError(
             "this state directory belongs to another mesh",
@@ -156,7 +156,7 @@ def check_token(known: MeshFile, mesh_id: MeshId, home: Home) -> None:
 
 
 def trusted_peers(members: dict[NodeId, Member], voters: frozenset[NodeId]) -> list[TrustedPeer]:
-    """The members of the ledger as links see them."""
+    """Convert member records to the trust store entries that authenticate links."""
     return [
         TrustedPeer(
             node_id=member.node_id,

@@ -26,7 +26,7 @@ from consensus.log.disk import disk_failure
 from daemon.config.home import Home, place_of
 
 RESERVED_BYTES = 256 * 1024
-"""Well above the space that a one-line file takes by itself."""
+"""The space reserved past the end of the `origin` file. It is well above what a one-line file takes by itself."""
 
 _RECORD = re.compile(rb"([0-9]{1,20}) ([0-9]{1,20}) [0-9a-f]{8}\n")
 _RECORD_BYTES_MAX = 64
@@ -41,7 +41,7 @@ _libc = ctypes.CDLL(None)
 
 
 def original_place(home: Home, boot_counter: int) -> int:
-    """Return the number that identifies this state directory: the recorded one if it is valid, else the change time.
+    """Return the state directory's fingerprint: the one in `origin` if valid, else the ctime of the `place` file.
 
     Raises:
         DiskError, NoSpace: A file cannot be read, or `place` cannot be created.
@@ -62,7 +62,7 @@ def original_place(home: Home, boot_counter: int) -> int:
 
 
 def record_origin(home: Home, place: int, boot_counter: int) -> None:
-    """Record the number for the next start. Leave the file as it is if the file system is full or unsuitable.
+    """Save the state directory's fingerprint in `origin` for the next boot, unless the disk is full or unsuitable.
 
     Raises:
         DiskError: The write failed for another reason.

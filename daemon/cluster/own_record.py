@@ -1,4 +1,4 @@
-"""What this node says of itself: built from what the parts report, published when it says something new."""
+"""Builds this node's gossip record (addresses, capacity, load and replicas), and publishes it when it changes."""
 
 from __future__ import annotations
 
@@ -41,12 +41,15 @@ if TYPE_CHECKING:
     from scheduler.agent.replica import Replica
 
 REFRESH_S = 10.0
-"""Load and free disk are looked at this often, and are coarse, so that bytes per node stay flat."""
+"""The interval for sampling load and free disk space. Both are rounded, to keep gossip traffic per node constant."""
 
 LOAD_STEP_PERCENT = 10
 LOAD_NEWS_PERCENT = 20
-"""A load that moved by less is told as it was. A busy machine that comes to rest would else have everybody tell
-everybody each step of the way down, for minutes: a dozen datagrams a node for each record."""
+"""The smallest change of load, in percentage points, that is published.
+
+Without it, a machine that becomes idle would gossip every step of its falling load average for minutes, at a dozen
+datagrams per node for each record.
+"""
 
 DISK_STEP_BYTES = 256 << 20
 INDEX_STEP = 64
@@ -55,7 +58,7 @@ BUNDLE_PREFIX = 16
 
 
 class OwnRecord:
-    """Builds and publishes this node's record."""
+    """Builds and publishes this node's gossip record."""
 
     def __init__(
         self,
@@ -87,7 +90,7 @@ class OwnRecord:
         self._pressures: tuple[ReplicaPressure, ...] = ()
         self._conditions: tuple[str, ...] = ()
         self.too_large = 0
-        """How often the record could not be published."""
+        """The number of times that the gossip record was too large to publish."""
         self._last: NodeRecord | None = None
         self._programs: tuple[str, ...] = ()
         self._path_seen: tuple[int, ...] | None = None
@@ -95,18 +98,18 @@ class OwnRecord:
         self._sleep = Sleep(patient=True)
 
     def changed(self) -> None:
-        """Something that the record tells may have changed; cheap, called from anywhere."""
+        """Schedule a rebuild of the gossip record. This is cheap, and any task may call it."""
         self._sleep.wake()
 
     def set_conditions(self, conditions: Sequence[str]) -> None:
-        """Publish this node's conditions at once. Put the most important first: the last ones may be dropped."""
+        """Publish this node's alert conditions now. Put the most important first: the last ones may be dropped."""
         short = tuple(one.encode()[:CONDITION_BYTES_MAX].decode(errors="ignore") for one in conditions[:CONDITIONS_MAX])
         if short != self._conditions:
             self._conditions = short
             self.changed()
 
     async def run(self) -> None:
-        """Publish whatever is new, at once when told, and every ten seconds."""
+        """Rebuild the gossip record after `changed` and every ten seconds, and publish it if it differs."""
         while True:
             await self._find_programs()
             await self._measure_pressure()
@@ -117,7 +120,7 @@ class OwnRecord:
             await self._sleep.until(next_beat(REFRESH_S))
 
     async def _find_programs(self) -> None:
-        """Notice an interpreter that the owner installs or removes while the daemon runs."""
+        """Refresh the list of interpreters available to apps if a system program was installed or removed."""
         if (fingerprint := path_fingerprint()) != self._path_seen:
             self._path_seen, rung = fingerprint, SandboxLevel(self._sandbox.partition(",")[0])
             self._programs = await trio.to_thread.run_sync(visible_programs, rung, Path(self._config.home))
@@ -134,7 +137,7 @@ class OwnRecord:
         self._pressures = await self._gauge.measure(replicas)
 
     def _publish(self, record: NodeRecord) -> None:
-        """A node that runs more than a record can tell of goes on, and says why the others see it as it was."""
+        """Publish the gossip record. If it is too large, log an event; the other nodes keep the previous record."""
         try:
             self._gossip.publish(record)
         except ExhaustedError as error:
@@ -174,19 +177,22 @@ class OwnRecord:
             pressures=self._pressures,
             conditions=self._conditions if level >= PRESSURE_LEVEL else (),
         )
-        # Of the last five minutes: what is placed by it runs for hours.
+        # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)
         return replace(record, load_percent=load_to_tell(load_percent, self._last.load_percent if self._last else None))
 
     def _bundles_to_tell(self) -> tuple[str, ...]:
-        """What lies here, as far as a record has room: first what apps need now, for others count these copies."""
+        """Return the id prefixes of the local app bundles, as many as fit in the gossip record.
+
+        Bundles that apps need now come first, because other nodes count their copies.
+        """
         needed = needed_bundles(self._ledger.state.apps, self._ledger.state.releases)
         first = sorted(self._bundles.list(), key=lambda bundle: (bundle not in needed, bundle))
         return tuple(bundle[:BUNDLE_PREFIX] for bundle in first[:BUNDLES_MAX])
 
 
 def load_to_tell(percent: float, told: int | None) -> int:
-    """What is told of a load: in steps, and as before while it has hardly moved."""
+    """Return the load to publish: the previous value `told` if the change is small, or else `percent` rounded."""
     percent = min(100.0, percent)
     if told is not None and abs(percent - told) < LOAD_NEWS_PERCENT:
         return told

@@ -1,6 +1,6 @@
-"""A memory that is damaged: when it is moved aside and learnt anew, and when its owner has to decide.
+"""Moves damaged Raft state to lost+found so that the node can resync, or stops if the operator has to decide.
 
-Nothing is cut and nothing deleted. So what bounds lost+found is that a start refuses to put more there.
+Nothing is truncated or deleted. To bound lost+found, the node refuses to start when too much is already there.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from mesh.security.identity import RESTORE, load_identity
 MEMORY_DAMAGED = frozenset({"damaged.log", "damaged.snapshot", "damaged.boot"})
 
 SUFFIX = ".damaged"
-"""Of the folders in lost+found that damage has made."""
+"""The name suffix of the directories in lost+found that hold damaged Raft state."""
 
 KEPT_MAX = 32
-"""A disk that has spoilt so many memories is to be looked at, however small they were."""
+"""The most damaged Raft states kept in lost+found, whatever their size. More than that suggests a failing disk."""
 
 
 def give_up(home: Home, passphrase: bytes, error: DamagedError, stamp: str) -> str:
-    """Move a damaged memory to lost+found; returns the story of it. The next life is that of an emptied disk.
+    """Move damaged Raft state to lost+found and return a notice for the user. The next boot has an empty log.
 
     Raises:
-        DamagedError: It stays where it is; the hint says why, and what to do.
-        DiskError, NoSpace: It could not be moved.
+        DamagedError: The state was left in place; the hint says why, and what to do.
+        DiskError, NoSpace: The move failed.
     """
     if not others_in(home):
         hint = f"there is no other node to resync from; restore {home.root} from a backup, or choose another --home"
@@ -49,7 +49,7 @@ def give_up(home: Home, passphrase: bytes, error: DamagedError, stamp: str) -> s
 
 
 def kept_damaged(home: Home) -> list[Path]:
-    """The damaged memories that lie in lost+found, the oldest first."""
+    """List the directories of damaged Raft state in lost+found, oldest first."""
     return sorted(home.lost_and_found.glob(f"*{SUFFIX}"))
 
 
@@ -58,7 +58,10 @@ def _with_hint(error: DamagedError, hint: str) -> DamagedError:
 
 
 def _check_own_key(home: Home, passphrase: bytes) -> None:
-    """Under another node's key a whole memory does not open either, and the mesh would teach that node in its place."""
+    """Raise DamagedError if the key in the state directory belongs to another node.
+
+    With the wrong key, intact Raft state looks damaged, and this node would resync under the other node's identity.
+    """
     known = load_mesh_file(home)
     node_id = load_identity(home.identity, passphrase).node_id
     if known is None or not any(one.node_id == node_id and one.name == known.name for one in known.members):
@@ -66,12 +69,15 @@ def _check_own_key(home: Home, passphrase: bytes) -> None:
 
 
 def _hindrance(home: Home) -> str:
-    """Why no more goes to lost+found and what helps, or "": it never holds more than it leaves free."""
+    """Return why the Raft state cannot move to lost+found and how to fix that, or "" if it can.
+
+    lost+found may hold `KEPT_MAX` damaged states, and must not grow larger than the space that remains free.
+    """
     kept = len(kept_damaged(home))
     if kept >= KEPT_MAX:
         return f"{home.lost_and_found} already holds {kept} damaged Raft states; check the disk and delete them"
     memory = sum(_size_bytes(home.root / part.value) for part in Aside)
-    left_free = shutil.disk_usage(home.root).free - memory  # once as much was learnt anew
+    left_free = shutil.disk_usage(home.root).free - memory  # after resyncing a state of the same size
     if _size_bytes(home.lost_and_found) + memory > left_free:
         return (
             "there is not enough space to keep the damaged state and resync; free some space or empty "

@@ -1,4 +1,4 @@
-"""The registration of one start: asked for until there is a quorum, waited for before the node is called ready."""
+"""Registers this boot in the cluster state, retrying until there is a quorum, and briefly delays readiness for that."""
 
 from __future__ import annotations
 
@@ -27,25 +27,26 @@ from mesh.names import NodeId
 from mesh.transports.address import URLS_LEVEL
 
 A_MOMENT_S = 1.0
-"""So long nobody wonders what a start waits for."""
+"""The time for which startup waits silently before it prints "waiting for a quorum"."""
 
 NO_QUORUM_S = 3.0
-"""A start that has found no quorum by then serves without one, and says so."""
+"""The time after which a node that cannot reach a quorum reports ready anyway, with a notice."""
 
 REGISTER_S = 10.0
-"""With a quorum in reach; being registered takes a second or two."""
+"""The wait for this boot's registration when a quorum is reachable. Registration usually takes a second or two."""
 
 MEMORY_GONE = "this node's Raft log is missing: the node cannot vote until it has resynced from the other nodes"
 
 
 class Registration:
-    """What is known of this start, and what becomes of it.
+    """The identity of this boot, and the progress of its registration in the cluster state.
+
+    The constructor does blocking I/O, so call it in a worker thread.
 
     Args:
-        home: Its files count starts and tell copies apart. Blocking: make this in a worker thread.
-        node_id: This node.
-        log: Opened.
-        portrait: What the ledger is told of this start.
+        home: The state directory, which holds the boot counter and the files that detect copying.
+        log: The open Raft log.
+        portrait: The addresses and settings to record once the boot is registered.
     """
 
     def __init__(self, home: Home, node_id: NodeId, log: LogStore, portrait: SelfPortrait) -> None:
@@ -57,28 +58,28 @@ class Registration:
         self.start = next_start(disk, log.store_id, os.urandom, place=self._place)
         record_origin(home, self._place, self.start.boot.counter)
         self._new_store = log.created
-        self._has_forgotten = False  # the mesh knows another log of this node, since this start or an earlier one
+        self._has_forgotten = False  # the mesh has another log id for this node, so the log was lost at some point
         self._damaged = kept_damaged(home)
         self.boot = self.start.boot
         self.doubt = CloneGuard(node_id, doubted=self.start.copied)
         self.standing = Standing(self.boot)
-        self._decided = trio.Event()  # this start counts, or it ends
+        self._decided = trio.Event()  # set when this boot is registered or is stopping
         self.is_unsure = self.start.copied
-        """Whether another start of this id may live beside this one: in a copied home, or with a memory that is gone.
+        """Whether a clone of this node may be running, because the state directory is a copy or has lost its log.
 
-        Then this one keeps still: it claims nothing in gossip and runs no app before the ledger has named it.
+        If so, this node does not gossip or run apps until its boot is registered.
         """
 
     @property
     def named(self) -> trio.Event:
-        """Set once the ledger, as this node knows it, names this start."""
+        """The event that is set once this node sees that its current boot is registered in the cluster state."""
         return self.standing.named
 
     def hear(self, members: tuple[Member, ...]) -> bool:
-        """Take what the home, or the welcome of a joiner, says of the members: a welcome names this very start.
+        """Compare this boot with the node's record in the mesh file. A boot that has just joined is registered.
 
         Returns:
-            Whether this home's memory is gone: the node is known, and its log is new.
+            Whether the Raft state was lost: the node was already a member, but its log is new.
         """
         mine = next((member for member in members if member.node_id == self._me), None)
         if mine is not None and mine.boot == self.boot:
@@ -91,11 +92,11 @@ class Registration:
         return is_gone
 
     async def run(self, ledger: Ledger, pulse: ChangeSignal, stop_with: Callable[[FreecloudError], None]) -> None:
-        """Have the ledger name this start; then let the next one follow on it.
+        """Register this boot in the cluster state, record that on disk, and then publish the node's settings.
 
-        Of two homes that have both lost their memory the later one to register is named, and it may be gone when this
-        node's copy of the ledger is that far, sent away by a peer whose copy still named the earlier one: whoever is
-        left registers again.
+        The registration is repeated if it does not show in the local cluster state. That can happen when two copies of
+        a node have both lost their Raft state: the later one replaces this one's registration, but may then be stopped
+        by a lagging peer.
         """
         try:
             while not self.named.is_set():
@@ -115,10 +116,10 @@ class Registration:
         except FreecloudError as error:
             stop_with(error)
             return
-        # Before anything else is asked of the mesh: without this node's vote there may be nobody to agree on it.
+        # Allow voting before proposing anything else, because the quorum may need this node's vote.
         self.doubt.doubted = False
         disk = RealDisk(self._home.root)
-        with suppress(NoSpace):  # then the next start follows on an earlier one: the thread is longer, and as good
+        with suppress(NoSpace):  # harmless: the next boot presents a longer chain of earlier boots
             await trio.to_thread.run_sync(lambda: note_registered(disk, self.boot, place=self._place))
         try:
             await self._announce(ledger, pulse)
@@ -138,7 +139,7 @@ class Registration:
             await announce(ledger, self._me, SelfPortrait(addresses), pulse)
 
     async def wait(self, ledger: Ledger, waits: Callable[[str], None]) -> None:
-        """Until this start is named or ends; not for ever, for there may be no quorum."""
+        """Wait until this boot is registered or is stopping. The wait is bounded, because there may be no quorum."""
         with trio.move_on_after(A_MOMENT_S):
             await self._decided.wait()
         if not self._decided.is_set():
@@ -151,11 +152,11 @@ class Registration:
                 await self._decided.wait()
 
     def end(self) -> None:
-        """This start ends: nobody has to wait any more."""
+        """Make `wait` return, because the node is stopping."""
         self._decided.set()
 
     def notice(self) -> str:
-        """What is said of a start that serves before the ledger could name it; "" for one that is named."""
+        """Return a notice for the user that explains why this boot is not registered yet, or "" if it is."""
         if self.named.is_set():
             return ""
         if self.doubt.doubted:

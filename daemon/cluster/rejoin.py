@@ -1,8 +1,7 @@
-"""What a start tells the ledger of itself once it is named there, if it is news: where it listens now, what its owner
-has set since, what the program knows, and that it is back from a `down`.
+"""Updates a restarted node's member record: its addresses, zone, labels and feature level.
 
-The ledger's addresses are what a joiner, and a node that was away for long, begin with; whoever is there already knows
-better by gossip.
+The update also ends a drain that `freecloud down` began. The recorded addresses serve new and long-absent nodes;
+running members learn newer ones by gossip.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ from mesh.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class SelfPortrait:
-    """This start, as far as the ledger keeps it. What is empty was not set, and stays as it is."""
+    """The addresses and settings that a boot writes to its member record. Empty fields are not written."""
 
     addresses: tuple[str, ...] = ()
     zone: str = ""
     labels: tuple[tuple[str, str], ...] = ()
-    is_back: bool = False  # `down` had drained it, nobody else
+    is_back: bool = False  # the node was drained by `freecloud down`, so this boot ends the drain
 
 
 def portrait_of(config: Config, home: Home, mesh_address: str) -> SelfPortrait:
@@ -33,12 +32,12 @@ def portrait_of(config: Config, home: Home, mesh_address: str) -> SelfPortrait:
 
 
 def as_admitted(portrait: SelfPortrait) -> SelfPortrait:
-    """Of the start that joined: what its invite grants goes before what it says of itself."""
+    """Clear the zone and labels of a node that has just joined, so that they do not override those from its invite."""
     return replace(portrait, zone="", labels=())
 
 
 def news(member: Member, portrait: SelfPortrait) -> ChangeMember | None:
-    """What has to change in the ledger, or None."""
+    """Return the entry that updates a member record to this boot's settings, or None if nothing has changed."""
     known = dict(member.labels)
     is_back = portrait.is_back and member.status is MemberStatus.DRAINING
     change = ChangeMember(
@@ -58,7 +57,7 @@ def news(member: Member, portrait: SelfPortrait) -> ChangeMember | None:
 
 
 def note_drained(home: Home) -> None:
-    """The next start takes it back: it was drained to be stopped, not to be kept empty."""
+    """Write a marker that the node was drained only for shutdown, so that its next boot ends the drain."""
     write_atomically(home.drained, b"")
 
 

@@ -1,4 +1,4 @@
-"""How a start of this node ends towards the others: for good, for a moment, or without a word."""
+"""Shuts a node down gracefully: it leaves gossip, announces a short absence, or stops silently if it is fenced."""
 
 from __future__ import annotations
 
@@ -24,39 +24,39 @@ if TYPE_CHECKING:
     from scheduler.runtimes.cgroups import ControlGroups
 
 SHUTDOWN_S = 10.0
-"""The time for telling the other nodes of a shutdown, and of the runs that it stopped."""
+"""The timeout for each of two shutdown steps: stopping the local apps, and notifying the other nodes."""
 
 DRAIN_S = 5.0
-"""The time for the responses that pass through the daemon."""
+"""The time that in-flight HTTP responses get to finish at shutdown."""
 
 LAST_CALLS_S = 1.0
-"""The least time for API and S3 responses, whose ports stay open until the apps' responses have finished."""
+"""The minimum time that API and S3 responses get at shutdown. Those ports stay open until the ingress has drained."""
 
 ANNOUNCE_S = 3.0
 HAND_OVER_S = 2.0
 RESTART_MS = 60_000
-"""SIGTERM stops the daemon only: its apps go on under their shims for so long, and so it is away, not gone."""
+"""The absence that a node announces on SIGTERM. Its apps keep running for this long, so that the daemon can restart."""
 
 
 BY_TERMINAL = (signal.SIGINT, signal.SIGHUP)
-"""Ctrl-C, and a terminal that is closed; `nohup` and a shell's background jobs are told to ignore them."""
+"""The signals for Ctrl-C and a closed terminal. `nohup` and a shell's background jobs set them to be ignored."""
 
 
 def ending_signals() -> list[signal.Signals]:
-    """Those that end this daemon."""
+    """Return the signals that stop the daemon: SIGTERM, and SIGINT and SIGHUP unless they are ignored."""
     return [signal.SIGTERM, *(each for each in BY_TERMINAL if signal.getsignal(each) is not signal.SIG_IGN)]
 
 
 class Leaving(Enum):
-    """Why a start ends."""
+    """The reason for a shutdown, which decides whether apps are stopped and what is announced to the other nodes."""
 
     FOR_GOOD = "for good"  # `down`
-    FOR_A_MOMENT = "for a moment"  # a signal, or what a restart may mend
-    FENCED = "fenced"  # its id belongs to another start, which lives, or to nobody any more
+    FOR_A_MOMENT = "for a moment"  # a signal, or an error that a restart may fix
+    FENCED = "fenced"  # a clone has replaced the node, or the node was removed
 
 
 def signalled(replicas: int) -> str:
-    """What whoever pressed Ctrl-C should know: a signal stops the daemon only."""
+    """Return the message to print on a stop signal, which explains what happens to the node's replicas."""
     if not replicas:
         return "stopping"
     if is_main_process():
@@ -74,7 +74,7 @@ def _follows(request: RequestHead) -> bool:
 
 
 class Shutdown:
-    """Says goodbye, once, for the parts of one start."""
+    """Runs the graceful shutdown of a node's apps, gossip, Raft leadership and HTTP servers."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Shutdown:
         """The API and S3 servers."""
 
     async def say_goodbye(self, leaving: Leaving) -> None:
-        """Stop the apps unless the daemon only restarts, tell the other nodes, and finish open responses."""
+        """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
         if leaving is not Leaving.FOR_A_MOMENT:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
         with trio.move_on_after(SHUTDOWN_S):

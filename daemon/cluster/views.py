@@ -1,4 +1,4 @@
-"""This node's views of the members: the merged view for apps, and the facts that the leader's duties need."""
+"""This node's view of the members' liveness, in the forms that the scheduler and the Raft leader's duties need."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ from gossip.watchers import Watchers
 from mesh.names import NodeId
 
 UNTRUSTED_GRACE_S, HOSTED_GRACE_S = 5.0, 25.0
-"""Extra time before an untrusted node that is down loses its replicas. Its state rests on single links, and a provider
-takes a while to replace a container."""
+"""Extra time before an untrusted node that is down loses its replicas.
+
+Its liveness is judged from single links instead of gossip, and a provider takes a while to replace a container.
+"""
 
 
 class MemberViews:
@@ -35,7 +37,7 @@ class MemberViews:
         self._watchers = Watchers()
 
     def view(self) -> Mapping[NodeId, MemberView]:
-        """Return every member that gossips or reports. The result does not change; ask again to see news."""
+        """Return a snapshot of all members, from gossip and from the reports of untrusted nodes."""
         trusted = self._gossip.view()
         if not self._untrusted:
             return trusted
@@ -44,18 +46,18 @@ class MemberViews:
         return self._merged
 
     def watch(self) -> AbstractContextManager[trio.MemoryReceiveChannel[GossipEvent]]:
-        """Open a channel of gossip's events. A change of an untrusted node is a `Lagged`: look at the view again."""
+        """Open a channel of gossip events. A change of an untrusted node arrives as `Lagged`: call `view` again."""
         return self._watchers.watch()
 
     async def run(self) -> None:
-        """Pass gossip's events on until cancelled."""
+        """Forward gossip events to the watchers until cancelled."""
         with self._gossip.watch() as events:
             self._watchers.tell(Lagged())
             async for event in events:
                 self._watchers.tell(event)
 
     def set_untrusted(self, view: MemberView) -> bool:
-        """Record what is known of an untrusted node. Return whether more has changed than the age of the facts."""
+        """Store the view of an untrusted node. Return whether anything but its timestamps has changed."""
         before = self._untrusted.get(view.node_id)
         self._untrusted[view.node_id], self._merged_from = view, None
         if before is not None and view == replace(before, heard_at=view.heard_at, record_heard_at=view.record_heard_at):
@@ -69,7 +71,10 @@ class MemberViews:
             self._watchers.tell(Lagged())
 
     def sights(self, state: LedgerState) -> Mapping[NodeId, MemberObservation]:
-        """Return each member's state for the leader's duties. An untrusted node without replicas is not marked out."""
+        """Return each member's liveness, from which the leader decides which nodes have failed.
+
+        An untrusted node is reported as down only if it has replicas.
+        """
         sights = dict(sights_of(self._gossip))
         in_use = {assignment.node for assignment in state.assignments.values()} if self._untrusted else set()
         sleepers = state.sleep.nodes  # `daemon.edge.sleep` marks them out, after the time that a wake may take
@@ -79,7 +84,7 @@ class MemberViews:
             elif node_id in in_use and view.state is MemberState.LEFT:
                 sights[node_id] = MemberObservation(
                     GossipStatus.DOWN, view.since
-                )  # so the leader's patience grows if it keeps coming back
+                )  # DOWN, not LEFT, so that the leader backs off if the node keeps returning
             elif node_id in in_use and view.state is MemberState.DOWN and node_id not in sleepers:
                 grace_s = HOSTED_GRACE_S if node_id in state.hosted else UNTRUSTED_GRACE_S
                 sights[node_id] = MemberObservation(GossipStatus.DOWN, view.since + grace_s)
@@ -87,7 +92,7 @@ class MemberViews:
 
 
 def sights_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
-    """Each member as this node's gossip sees it."""
+    """Return each member's gossip state, and the time at which it entered that state."""
     return {
         node_id: MemberObservation(GossipStatus(view.state.value), view.since)
         for node_id, view in gossip.view().items()
@@ -95,7 +100,7 @@ def sights_of(gossip: Gossip) -> Mapping[NodeId, MemberObservation]:
 
 
 def group_facts(status: RaftStatus) -> GroupFacts:
-    """The ledger's Raft group, as its leader knows it."""
+    """Extract from the leader's Raft status the configuration and peer progress that voter selection needs."""
     configuration = status.configuration
     return GroupFacts(
         voters=configuration.voters,
@@ -106,7 +111,7 @@ def group_facts(status: RaftStatus) -> GroupFacts:
 
 
 def with_names(text: str, members: Mapping[NodeId, Member]) -> str:
-    """What the ledger's group says, for a person: it knows members by their ids alone."""
+    """Replace the node ids in a message with the members' names."""
     for node_id, member in members.items():
         text = text.replace(node_id, member.name)
     return text

@@ -1,4 +1,4 @@
-"""What time it is by the clocks of most voters: one that is wrong, the leader's too, moves it by nothing."""
+"""The wall-clock time according to a majority of voters, so that one fast clock, even the leader's, has no effect."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesh.peers.peers import Peers
 
 
 class VotersClock:
-    """Of the ledger's voters, as this node hears them."""
+    """Queries the Raft voters' wall clocks for a time that a majority of them has reached."""
 
     def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, wall_ms: Callable[[], int]) -> None:
         self._me = me
@@ -24,12 +24,12 @@ class VotersClock:
         self._wall_ms = wall_ms
 
     async def now_ms(self) -> int | None:
-        """The latest time that a majority of them has reached; None if too few answer."""
+        """Return the latest Unix time in ms that a majority of the voters has reached, or None if too few answer."""
         voters = self._ledger.quorum().voters
         times: list[int] = []
 
         async def ask(voter: NodeId) -> None:
-            with suppress(FreecloudError):  # the others will do, or there is no answer
+            with suppress(FreecloudError):  # a majority of answers is enough
                 deadline = trio.current_time() + ASK_S
                 times.append((await self._peers.call(voter, READ_CLOCK, ReadClock(), deadline=deadline)).wall_ms)
 
@@ -43,6 +43,6 @@ class VotersClock:
 
 
 def reached_by_most(times_ms: list[int], clocks: int) -> int | None:
-    """The latest time that more than half of so many clocks have reached, of which these have answered."""
+    """Return the latest time that a majority of `clocks` clocks has reached, or None if there are too few readings."""
     needed = clocks // 2 + 1
     return sorted(times_ms, reverse=True)[needed - 1] if len(times_ms) >= needed else None

@@ -1,4 +1,4 @@
-"""The WebRTC transport, given this node's settings and the cluster state."""
+"""Configures the WebRTC transport from this node's settings and the cluster state."""
 
 from __future__ import annotations
 

@@ -1,1 +1,4 @@
-"""Starts a node: creates its components, connects them, and restarts them after a recoverable failure."""
+"""Starts a node: creates its components, connects them, and restarts them after a recoverable failure.
+
+The entry point is `daemon.startup.supervisor.run_node`.
+"""

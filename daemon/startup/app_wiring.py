@@ -1,7 +1,7 @@
-"""What a node does for people once it is in its mesh: runs their apps, brings requests to them, answers the API.
+"""Creates and starts a trusted node's user-facing services: apps, ingress, files, SQL, the API and optional features.
 
-The wiring of it, top to bottom, as `daemon.startup.node` is the wiring of all that the mesh needs. It is a third of the
-program, so it is loaded while the others hear of this node already.
+This module imports about a third of the program. `daemon.startup.node` therefore loads it in a thread, when the node is
+already answering its peers.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ READMISSION_S = 10.0
 
 
 class AppServices:
-    """The parts that apps and people need, on one start of a node. Made once; nothing runs before it is started."""
+    """The app, file, SQL and API services of one boot. They are idle until `start_apps` and `start_api` are called."""
 
     def __init__(self, mesh: MeshSide, confinement: Confinement) -> None:
         self._mesh = mesh
@@ -144,7 +144,7 @@ class AppServices:
         )
 
     async def start_apps(self, nursery: trio.Nursery) -> None:
-        """Run what belongs here, and bring requests to it."""
+        """Start the local replicas, the ingress that routes requests to them, and the scheduler's loops."""
         await self._bundles.open_store()
         await nursery.start(self._runner.run)
         tasks = self._mesh.tasks
@@ -186,8 +186,9 @@ class AppServices:
         return gateway_notices(mesh.config, mesh.listeners.addresses, record.feature_level if record else None)
 
     async def start_api(self, nursery: trio.Nursery) -> None:
-        """Answer people and their programs, and hold files for others."""
-        if self._mesh.config.network.public_url:  # a node that is not readmitted yet may get its links only there
+        """Start the API, S3 and SQL servers, the file store and the optional features."""
+        # until the node is readmitted, peers may be able to connect only through the ingress port
+        if self._mesh.config.network.public_url:
             await self._start_ingress(nursery)
         elif not self._ingress_runs:
             nursery.start_soon(self._start_ingress_late, nursery)
@@ -353,7 +354,7 @@ class AppServices:
         calls = self._shard_calls = ShardCalls(self._me, mesh.home.shards, mesh.shards_key, mesh.peers, mesh.server)
         return Database(listeners, mesh.ledger, mesh.store, locks, calls, secrets, mesh.config.limits, mesh.events.add)
 
-    # --- what others are told -------------------------------------------------------------------------------
+    # --- metrics and the gossip record --------------------------------------------------------------------------
 
     def _make_metrics(self) -> Recorder:
         mesh = self._mesh

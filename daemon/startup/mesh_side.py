@@ -30,13 +30,13 @@ from query.store.tables import StoreTables
 
 @dataclass(frozen=True, slots=True)
 class MeshSide:
-    """One start of a node in its mesh: what is there before it serves anybody."""
+    """The networking, gossip and Raft components of one boot, which `Node` passes to `AppServices`."""
 
     config: Config
     home: Home
     identity: Identity
     boot_counter: int
-    name: str  # as the mesh file has it; the ledger's word goes before
+    name: str  # from the mesh file; the name in the cluster state takes precedence
     listeners: Listeners
     peers: Peers
     server: RpcServer

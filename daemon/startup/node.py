@@ -1,7 +1,6 @@
-"""One node, from its configuration to its end: the wiring, top to bottom.
+"""Creates, connects and runs the components of a trusted node, from opening its Raft state to shutdown.
 
-It reads as a table of contents. Nothing is decided here; each part is made, told whom to talk to, and run in one
-nursery that ends with the node.
+This module contains only wiring. All components run in one nursery, which ends when the node stops.
 """
 
 from __future__ import annotations
@@ -75,14 +74,14 @@ if TYPE_CHECKING:
     from daemon.startup.app_wiring import AppServices
 
 FOUND_S = 10.0
-"""To make a mesh of one."""
+"""The timeout for creating a new single-node mesh."""
 
 
 class Node:
-    """The parts of one start of a node.
+    """One boot of a trusted node, with all of its components.
 
     Args:
-        story: What came before this start and should be told with it; "" for nothing.
+        story: A notice for the user that explains why the node restarted itself, or "".
     """
 
     def __init__(self, config: Config, home: Home, listeners: Listeners, ready: Ready, story: str = "") -> None:
@@ -104,7 +103,11 @@ class Node:
         self.identity = identity_of(home, config.passphrase)
 
     async def run(self, learned: dict[NodeId, str]) -> None:
-        """Everything, in the order in which it can be: memory, mesh, agreement, apps, API. See `AddressBook`."""
+        """Start the Raft log, links, consensus, apps and API in that order, and serve until the node stops.
+
+        Args:
+            learned: Member addresses that are kept across in-process restarts; see `AddressBook`.
+        """
         await self._open_state()
         self._make_mesh()
         self._make_ledger(learned)
@@ -137,10 +140,10 @@ class Node:
         if self._failure is not None:
             raise self._failure
 
-    # --- memory and membership ------------------------------------------------------------------------------
+    # --- Raft state and membership ------------------------------------------------------------------------------
 
     async def _open_state(self) -> None:
-        """The log, this start's number, and the mesh that this home belongs to."""
+        """Open the Raft log and the state files, increment the boot counter, and load the mesh file or join a mesh."""
         home = self._home
         self._log = await trio.to_thread.run_sync(
             lambda: LogStore.open(RealDisk(home.log), self.identity.derive_key("log"), random_bytes=os.urandom)
@@ -169,14 +172,14 @@ class Node:
             self._story.append(MEMORY_GONE)
         for text in self._story:
             self._events.add("node.memory", text)
-        if self._belongs is not None and self._registration.named.is_set():  # by the welcome of a joiner
+        if self._belongs is not None and self._registration.named.is_set():  # the node has just joined
             self._renamed = renamed_notice(self._config.name, self._belongs.name)
-        # No mesh file may also mean that a first start was cut short; what the log holds then is looked at again.
+        # The mesh file is also missing after an interrupted first boot, so `_found` checks the log for a mesh.
         self._founding = self._belongs is None
         self._mesh_id = self._belongs.mesh_id if self._belongs else new_mesh_id()
 
     def _part_key(self, part: str) -> bytes:
-        """What its file is sealed under; another memory's does not open."""
+        """Derive a state file's encryption key. It is tied to the Raft log, so another log's file does not decrypt."""
         return self.identity.derive_key(f"part:{part}:{self._log.store_id.hex()}")
 
     # --- mesh and gossip ------------------------------------------------------------------------------------
@@ -244,13 +247,14 @@ class Node:
 
     async def _keep_up(self, caller: Caller) -> None:
         hello = self._peers.hello_of(caller.node_id)
-        if hello is not None and self._ledger.state.is_complete:  # else it stands still, and holds files all the same
+        # A node that lacks a state file cannot apply entries, but must still serve chunks.
+        if hello is not None and self._ledger.state.is_complete:
             await self._ledger.keep_up_with(hello.epoch, hello.ledger_index, deadline=caller.deadline)
 
     def _on_stranger(self) -> None:
         self._ledger.catch_up()
 
-    # --- agreement ------------------------------------------------------------------------------------------
+    # --- consensus ----------------------------------------------------------------------------------------------
 
     def _make_ledger(self, learned: dict[NodeId, str]) -> None:
         self._ledger_events = LedgerEvents(self._events.add, wall_ms())
@@ -344,7 +348,7 @@ class Node:
         nursery.start_soon(self._group_recovery.run)
 
     async def _found(self, deadline: float) -> None:
-        """Make the mesh, unless an earlier start of this home got that far, or the log knows one."""
+        """Create the mesh, unless the Raft log already has one from an earlier boot."""
         if self._ledger.state.mesh is None:
             await self._ledger.read_barrier(deadline=deadline)
         if self._ledger.state.mesh is None:
@@ -363,7 +367,10 @@ class Node:
         nursery.start_soon(watch_addresses, self._config, self._home, self._stop_with)
 
     def _reach_out(self) -> None:
-        """Whoever decides names this start, or tells that it was removed; any member may hear another start of it."""
+        """Dial the voters, which register this boot or report that the node was removed.
+
+        A node that may be a clone dials every member, because any of them may be connected to the original.
+        """
         self._ledger_sync.addresses.resume(self._belongs.members if self._belongs else ())
         voters = () if self._registration.is_unsure else self._ledger.quorum().voters
         for node_id in voters or self._trust.members():
@@ -372,9 +379,7 @@ class Node:
     # --- apps and the API -----------------------------------------------------------------------------------
 
     async def _prepare_serving(self) -> AppServices:
-        """All that `daemon.startup.app_wiring` wires, loaded beside the tasks that run already: the others get their
-        answers.
-        """
+        """Import and create the `AppServices`. The imports run in a thread, so the node keeps answering its peers."""
         await trio.to_thread.run_sync(importlib.import_module, "daemon.local.confinement")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._find_confinement)
@@ -423,12 +428,12 @@ class Node:
             self._events.add("node.sandbox", line)
 
     async def _take_part_once_named(self, serving: AppServices, nursery: trio.Nursery) -> None:
-        """Be seen by the others, and run what belongs here, when no other start of this node can be meant."""
+        """Start gossip and apps once this boot is registered, which rules out a conflict with a clone of the node."""
         await self._registration.named.wait()
         await nursery.start(self._gossip.run, self._listeners.gossip)
         await serving.start_apps(nursery)
 
-    # --- beginning and end ----------------------------------------------------------------------------------
+    # --- readiness and shutdown ---------------------------------------------------------------------------------
 
     def _tell_ready(self, serving: AppServices) -> None:
         notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
@@ -436,13 +441,13 @@ class Node:
         if notice := self._registration.notice():
             notices.append(notice)
         self._ready.tell(self.identity.node_id, self._listeners.addresses, notices)
-        # What is there now stays. To look through all of it again each time that the garbage is collected would hold up
-        # the loop for some 30 ms.
+        # Objects created during startup are long-lived. Scanning them in every full garbage collection would block the
+        # event loop for about 30 ms.
         gc.collect()
         gc.freeze()
 
     def _stop_with(self, error: FreecloudError) -> None:
-        """End this start, and let the process tell why."""
+        """Stop the node and make `run` raise `error`. Only the first error is kept."""
         self._failure = self._failure or error
         self._leaving = Leaving.FENCED if isinstance(self._failure, FencedError) else Leaving.FOR_A_MOMENT
         self._end()

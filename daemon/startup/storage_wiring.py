@@ -1,4 +1,4 @@
-"""What a node does for files: holds chunks, answers for objects, looks after copies. The wiring of `storage`."""
+"""Creates and runs a node's `storage` components: the chunk store, the object service and background maintenance."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ HERE = (MemberState.ALIVE, MemberState.SUSPECT)
 
 
 class StorageServices:
-    """The parts of it, on one start of a node. Made once the ledger is there."""
+    """The file storage components of one boot, from chunk replication to repair and garbage collection."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class StorageServices:
         self._gossip = gossip
         self._check_copy = check_copy
         self._free_bytes = free_bytes
-        self._known = (-1, -1, frozenset[NodeId]())  # the state's version and the lost nodes that `_places` is for
+        self._known = (-1, -1, frozenset[NodeId]())  # cache key of `_places`: the state's version and the lost nodes
         self._places = ChunkPlacement(None, ())
         self._redundancy = Redundancy(me, ledger, peers, is_here=self._is_here)
         self.chunks = LazyChunkStore(home.chunks)
@@ -192,7 +192,7 @@ class StorageServices:
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Hold and bring, until cancelled."""
+        """Run chunk replication and all storage maintenance tasks until cancelled."""
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.copies.run)
@@ -213,14 +213,17 @@ class StorageServices:
             self.chunks.close()
 
     def _part_diverged(self, part: StoredPart, why: str) -> None:
-        """Other nodes are right: this one begins anew with a copy of theirs."""
+        """Discard a state file that differs from the other nodes', so that the node restarts and fetches their copy."""
         self._note("ledger.diverged", f"this node's copy of the {part.name} data differs from the other nodes': {why}")
         part.discard(
             DamagedError(f"this node's copy of the {part.name} data has diverged", why=why, code="damaged.state")
         )
 
     async def _distrust(self, guest: NodeId) -> None:
-        """Drained, it is given nothing and asked for nothing, until `freecloud nodes drain --off`."""
+        """Drain and label an untrusted node that returned wrong storage proofs.
+
+        No chunks are sent to it or read from it until the operator runs `freecloud nodes drain --off`.
+        """
         told = ((LIED, when(wall_ms())[:10]),)
         entry = ChangeMember(guest, None, None, True, None, None, None, None, None, told)
         await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)
@@ -229,25 +232,25 @@ class StorageServices:
         await self._ledger.read_barrier(deadline=deadline)
 
     def places(self) -> ChunkPlacement:
-        """Who holds what, as this node's copy of the ledger has it now."""
+        """Return the mapping of chunks to nodes, according to the local cluster state."""
         state = self._ledger.state
         lost = self._redundancy.lost()
         known = (state.members_at, state.news, lost)
-        if known != self._known:  # it is asked for each chunk
+        if known != self._known:  # cached, because this is called for every chunk
             nodes = others_in(state), guests_in(state), reserves_in(state, lost)
             self._places = ChunkPlacement(state.layout.table, *nodes, has_newcomers(state), lost | removed_in(state))
             self._known = known
         return self._places
 
     def _trusted(self) -> list[NodeId]:
-        """Who can put objects into the index."""
+        """Return the active trusted members, which are the nodes that can add objects to the index."""
         return [member.node_id for member in self._ledger.state.active_members().values() if member.trusted]
 
     def _here(self) -> list[NodeId]:
         return [node_id for node_id in self._trusted() if self._is_here(node_id)]
 
     def _room_bytes(self) -> int:
-        """What there is room for beside the files that are here."""
+        """Return the disk space available for more chunks, or 0 if this node is rejecting copies."""
         try:
             self._check_copy()
         except FreecloudError:

@@ -1,4 +1,4 @@
-"""One home, one lock, and the lives of the node in it: usually one, more when its memory had to be moved aside."""
+"""Locks the state directory and runs the node; restarts it in the same process after stale or damaged Raft state."""
 
 from __future__ import annotations
 
@@ -29,23 +29,26 @@ if TYPE_CHECKING:
     from daemon.edge.hosted.startup import HostedStart
 
 PART_DAMAGED = "damaged.state"
-"""Of a part of the ledger: the next life sets its file aside, and fetches another one from the other nodes."""
+"""The error code for a damaged SQLite state file. The next boot sets the file aside and fetches a copy from a peer."""
 
 LIVES_MAX = 5
-"""Whoever learns anew may learn from a peer that was left behind as well, and find out with it; not for ever."""
+"""The limit on boots in quick succession. A node may need several, because it can resync from a stale peer."""
 
 FILES_MAX = len(SLOTS) + 2
-"""Of parts: each group's, and the ledger's two. A life ends at the first that is damaged, and all of them may be."""
+"""The most state files that a node has: one per object index group, and two for the cluster state's group.
+
+A boot stops at the first damaged file, so each damaged file allows one extra restart.
+"""
 
 LONG_LIFE_S = 600.0
-"""Whoever lived for so long begins to count anew."""
+"""A boot that runs for longer than this resets the restart count."""
 
 
 async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
-    """Run this node until it is told to stop.
+    """Lock the state directory and run the node until it is stopped.
 
     Raises:
-        FreecloudError: Why it could not start, or had to stop.
+        FreecloudError: The node could not start, or had to stop.
     """
     os.umask(0o077)
     use_one_arena()
@@ -82,15 +85,16 @@ async def run_node(config: Config, hosted: HostedStart | None = None) -> None:
 
 
 async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
-    """One life after the other, with the story of why the first was not the last.
+    """Run the node, and restart it a limited number of times when its Raft state is rejected or damaged.
 
-    A memory that the ledger refuses minutes after it was born is not old: there is another. One whose history turns
-    out to be given up may be young: it was copied from somebody who did not know that yet.
+    If the mesh also rejects the fresh state after a resync, a clone must be running, so the node stops. The exception
+    is state from an epoch that a recovery abandoned: the node may have copied it from a peer that did not know of the
+    recovery yet, so it resyncs again.
     """
     story = mended = ""
     number = 0
     learned: dict[NodeId, str] = {}
-    damaged: set[str] = set()  # what was said of files; to meet one for the first time costs no life
+    damaged: set[str] = set()  # one message per damaged state file; each allows one extra restart
     while number < LIVES_MAX + len(damaged):
         began = time.monotonic()
         try:
@@ -101,14 +105,14 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
             moved = move_aside(home, f"{wall_ms()}.{number}")
             told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
             say(told)
-            story = story or told  # what was learnt since, and given up again, held nothing of its own
+            story = story or told  # keep the first notice: later states held only data copied from peers
         except NotTrusted:
-            pass  # it begins anew as what it is
+            pass  # restart as an untrusted node
         except DamagedError as error:
             if error.stable_code == PART_DAMAGED and len(damaged) < FILES_MAX:
                 damaged.add(error.what)
             if number == LIVES_MAX + len(damaged) - 1 and time.monotonic() - began <= LONG_LIFE_S:
-                raise  # it is the disk, and no copy of this home
+                raise  # report the failing disk, instead of the clone error below
             mended = _mend(config, home, error, f"{wall_ms()}.{number}")
             say(mended)
         number += 1
@@ -123,7 +127,7 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
 
 
 def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
-    """Make way for the next life, and say how; raises if the other nodes cannot make up for this damage."""
+    """Prepare a restart after damage and return a notice for the user. Raise if peers cannot replace the lost data."""
     if error.stable_code in MEMORY_DAMAGED:
         return give_up(home, config.passphrase, error, stamp)
     if error.stable_code != PART_DAMAGED or not others_in(home):
@@ -132,7 +136,7 @@ def _mend(config: Config, home: Home, error: DamagedError, stamp: str) -> str:
 
 
 async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, str], story: str = "") -> None:
-    """One start. What ended it comes out of its nurseries as one error."""
+    """Run one boot of the node, trusted or untrusted. Unwrap an exception group to the error that stopped it."""
     known = guest_in(home)
     listeners = open_listeners(config, home) if known is None else open_guest_listeners(config, home)
     try:

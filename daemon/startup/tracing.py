@@ -1,4 +1,4 @@
-"""Switches tracing on in the ingress, the API and the SQL process while a destination takes traces."""
+"""Enables tracing in the ingress, the API and the SQL process while a telemetry destination accepts traces."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from daemon.api.app import Api
 
 
 async def follow_destinations(api: Api) -> None:
-    """Run until cancelled. Nothing that records spans is imported before the first such destination is added."""
+    """Switch tracing on and off as telemetry destinations change, until cancelled.
+
+    The tracers are not imported until a destination accepts traces.
+    """
     services = api.services
     exports, wait = services.exports, services.pulse.reader()
     while True:

@@ -1,1 +1,1 @@
-"""Finding members whose addresses have changed: the address book, and mDNS on the LAN."""
+"""Handles changing IP addresses: the members' address book, mDNS on the LAN, and moving this node's listeners."""

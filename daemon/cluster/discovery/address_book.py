@@ -1,6 +1,7 @@
 """The addresses at which this node dials each member, merged from the cluster state, the member itself and hints.
 
-A hint proves nothing: the TLS handshake decides who answers at an address. So hints come last and replace nothing.
+A hint is an unverified address, such as one from mDNS; only the TLS handshake proves which node is there. Hints are
+therefore tried last and never replace other addresses.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from mesh.security.validation import ADDRESSES_MAX, check_address
 from mesh.transports.address import is_url, link_address, parse_address, parse_public_url
 
 HINTS_MAX = 2
-"""For each member."""
+"""The number of unverified addresses kept per member."""
 
 
 @dataclass(slots=True)
@@ -47,7 +48,7 @@ class AddressBook:
         self._inherited = dict(self._learned)
 
     def resume(self, members: Iterable[Member]) -> None:
-        """Dial these members also where the previous run found them, before the cluster state names any."""
+        """Restore the addresses that the previous boot learned for these members, before the cluster state loads."""
         for member in members:
             if member.node_id in self._inherited and member.node_id not in self._entries:
                 self.set_recorded(member.node_id, member.addresses)
@@ -58,7 +59,7 @@ class AddressBook:
         return self._entries[node_id]
 
     def set_recorded(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
-        """Take a member's addresses from the cluster state. They replace others only when they have changed."""
+        """Set a member's addresses from the cluster state. Unchanged ones do not override those that it announced."""
         entry = self._entry(node_id)
         if addresses != entry.recorded:
             entry.recorded = addresses
@@ -66,7 +67,7 @@ class AddressBook:
             self._update(node_id, entry)
 
     def set_announced(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
-        """Take the TCP addresses that a member gave in its gossip record or its hello."""
+        """Set the TCP addresses that a member announced in its gossip record or its link handshake."""
         entry = self._entry(node_id)
         entry.tcp = _split(addresses)[0] or entry.tcp
         if entry.tcp:

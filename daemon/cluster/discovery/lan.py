@@ -1,9 +1,8 @@
 """Looks for missing members on the LAN by mDNS, in a child process that runs only while one is missing.
 
-A member is missing when it has no link and gossip does not see it alive. That holds for both sides of a separation, so
-both search. It includes members that have left, which may return and know only this node's old address.
-
-What is heard is only a hint for the dialler: the TLS handshake decides who is there.
+A member is missing when it has no link and gossip does not see it alive. That holds on both sides of a partition, so
+both search. It includes members that have left, which may return and know only this node's old address. A discovered
+address is only a hint for the dialer: the TLS handshake verifies the node.
 """
 
 from __future__ import annotations
@@ -30,10 +29,10 @@ from mesh.peers.peers import Peers
 PROGRAM = (sys.executable, "-P", "-m", "daemon.cluster.discovery.mdns_process")
 
 START_AFTER_S = 10.0
-"""A member that only restarts is back by then."""
+"""The time for which a member must be missing before the search starts. It is long enough for a restart."""
 
 START_AFTER_MOVING_S = 2.0
-"""The wait of a node whose own address has changed, because the others' have likely changed too."""
+"""The shorter search delay after this node's own address has changed, because the others' have likely changed too."""
 
 CHECK_S = 2.0
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
@@ -41,7 +40,7 @@ INTERFACES_MAX = 8
 LINE_BYTES_MAX = 256
 READ_BYTES = 4096
 READ_PAUSE_S = 0.1
-"""After each read, so that a flood of announcements cannot occupy the daemon."""
+"""The pause after each read from the mDNS process, so that a flood of announcements cannot occupy the daemon."""
 
 
 def lan_interfaces(listen: str, present: Sequence[Interface]) -> list[Interface]:
@@ -56,12 +55,12 @@ def lan_interfaces(listen: str, present: Sequence[Interface]) -> list[Interface]
 
 
 class LanDiscovery:
-    """Runs the child process and passes on what it hears.
+    """Runs the mDNS process while a member is missing, and reports the addresses that it finds.
 
     Args:
         listen: The address of the mesh port.
-        hint: Takes an address at which a member was heard.
-        has_moved: Tells whether the cluster state has another address for this node than its present one.
+        hint: Called with a member and the address at which it was found.
+        has_moved: Returns whether this node's address differs from the one in the cluster state.
         log: Adds an event.
     """
 
@@ -135,7 +134,7 @@ class LanDiscovery:
                 raise FailedError("the mDNS process ended", why=lines[-1][:LINE_BYTES_MAX] if lines else "")
 
     async def _listen_to(self, output: trio.abc.ReceiveStream, interfaces: list[Interface]) -> bool:
-        """Take the child's lines for as long as it is needed. Return False if it ends before that."""
+        """Read the mDNS process's reports until the search is over. Return False if the process exits first."""
         rest = b""
         while self._missing() and lan_interfaces(self._listen, list_interfaces()) == interfaces:
             with trio.move_on_after(CHECK_S):

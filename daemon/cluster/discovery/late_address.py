@@ -24,7 +24,10 @@ RETRY_S = 1.0
 
 
 def should_wait(config: Config) -> bool:
-    """Return whether a service manager runs this daemon. Units of earlier versions do not set the variable."""
+    """Return whether to wait for a missing address, which the daemon does under a service manager.
+
+    Unit files from earlier versions do not set `WAIT_VARIABLE`, so systemd is also detected directly.
+    """
     if config.ready_descriptor is not None:
         return False
     if chosen := os.environ.get(WAIT_VARIABLE):

@@ -27,7 +27,7 @@ from mesh.backoff import delay_s
 NAME = re.compile(rf"([0-9a-f]{{{2 * (NONCE_BYTES + HASH_BYTES)}}})\.{re.escape(SERVICE_TYPE)}")
 
 MEMORY_BYTES_MAX = 256 << 20
-"""zeroconf caches whatever it hears on the LAN, without a limit of its own."""
+"""The memory limit of this process, because zeroconf's cache of LAN announcements is unbounded."""
 
 LOOKUPS_MAX = 64
 LOOKUP_MS = 3000

@@ -28,10 +28,10 @@ SETTINGS = {"listen": "mesh"} | {name: name for name in ("advertise", "http", "i
 """The settings that hold an address, with their keys in the file of remembered ports."""
 
 USUAL_PREFIX = {4: 24, 6: 64}
-"""Assumed for a remembered address whose network was not recorded."""
+"""The prefix length, by IP version, that is assumed for a saved address whose network was not recorded."""
 
 SETTLE_S = 1.0
-"""A DHCP client removes the old address and adds the new one in separate steps."""
+"""The delay after an address change, because a DHCP client removes the old address and adds the new one separately."""
 
 RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR = 0x10, 0x100
 
@@ -106,7 +106,7 @@ async def run_at_present_address(
     """Run the node, and run it again each time that it stops with `AddressChanged`.
 
     Raises:
-        AddressMissing: Unless the daemon is a service, which waits for the address.
+        AddressMissing: The machine lacks a configured address. A daemon that runs as a service waits instead.
     """
     while True:
         present, notices = relocate(config, home)
@@ -166,7 +166,7 @@ async def _next_change(changes: trio.socket.SocketType) -> None:
 
 
 def _wanted(config: Config, stored: Mapping[str, str]) -> dict[str, IpAddress]:
-    """Return the IP address of each setting that has one which can change."""
+    """Return the IP address of each address setting, omitting host names, loopback and wildcards."""
     addresses = {name: getattr(config, name) or stored.get(key) for name, key in SETTINGS.items()}
     ips = {name: ip_of(address) for name, address in addresses.items() if address}
     return {name: ip for name, ip in ips.items() if ip is not None and not ip.is_loopback and not ip.is_unspecified}
@@ -182,7 +182,7 @@ def _moves(
 def _moves_without_record(
     stored: Mapping[str, str], known: Mapping[IpAddress, Interface], present: Sequence[Interface]
 ) -> dict[IpAddress, Interface]:
-    """Move the listeners of a home that has no record of their interfaces, within their likely network."""
+    """Find replacements for saved listener addresses whose interface was not recorded, within their likely subnet."""
     ips = [ip_of(address) for name, address in stored.items() if name != "advertise"]
     guessed = {
         ip: Interface("", ipaddress.ip_interface(f"{ip}/{USUAL_PREFIX[ip.version]}"))

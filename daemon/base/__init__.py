@@ -1,1 +1,4 @@
-"""Plumbing that every feature shares: clocks, background tasks and child processes. It imports no other folder."""
+"""Helpers that all features share: clocks, the change signal, background tasks and child processes.
+
+This package imports no other package of `daemon`.
+"""

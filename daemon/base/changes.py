@@ -1,4 +1,4 @@
-"""One signal for "what this node knows has changed": the ledger, or what gossip told."""
+"""A signal that wakes background loops when the cluster state, gossip or local state changes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import trio
 
 
 class ChangeSignal:
-    """A counter that can be waited on; many changes in a row are one wake-up."""
+    """A change counter that tasks can wait on. Several changes in a row cause one wake-up."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -19,23 +19,24 @@ class ChangeSignal:
         return self._count
 
     def beat(self) -> None:
-        """Tell everyone who waits."""
+        """Count a change and wake all waiting tasks."""
         self._count += 1
         self._event.set()
         self._event = trio.Event()
 
     async def wait_after(self, seen: int) -> int:
-        """The count, once it is above `seen`; other tasks get a turn even if it is already."""
-        if self._count > seen:  # or a loop that beats in every round would block the event loop
+        """Wait until the count exceeds `seen`, and return it. Always yields to the event loop."""
+        if self._count > seen:  # otherwise a loop that signals in every iteration would block the event loop
             await trio.lowlevel.checkpoint()
         while self._count <= seen:
             await self._event.wait()
         return self._count
 
     def reader(self) -> Callable[[float], Awaitable[None]]:
-        """A wait for one consumer: returns when something changed since it returned last, or at the given time.
+        """Create a `wait(deadline)` function for one consumer.
 
-        Whoever looks right after it returns misses nothing, however long the work on what it saw takes.
+        The function returns at the deadline, or once there has been a change since it last returned. A consumer that
+        reads the state after each return misses no change, however long its work takes.
         """
         seen = self._count
 

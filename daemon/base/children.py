@@ -34,7 +34,7 @@ Message = dict[str, Any]
 
 
 def environment_of(environment: Mapping[str, str]) -> dict[str, str]:
-    """Select the child's variables. The daemon's may include passphrases and tokens."""
+    """Return the allowed environment variables for a child process. The others may hold passphrases and tokens."""
     return child_env({name: value for name, value in environment.items() if PASSED_ON.fullmatch(name)})
 
 
@@ -62,7 +62,7 @@ class Child:
             await self.process.wait()
 
     async def wait_ready(self) -> None:
-        """Wait until a child that then takes binary requests on `pipes` is ready. Raises as `follow`."""
+        """Wait until the child reports that it is ready for binary requests on `pipes`. Raises as `follow` does."""
         await self.follow(lambda message: None)
 
     async def follow(self, on_message: Callable[[Message], None]) -> Message:
@@ -131,7 +131,7 @@ async def spawn(
 
 
 async def _start(program: Sequence[str], stderr: int | None) -> tuple[trio.Process, int]:
-    """Return the process and the daemon's end of its lifeline."""
+    """Start the process. Return it and the write end of the pipe by which it detects the daemon's exit."""
     lifeline, held = os.pipe()
     try:
         process = await trio.lowlevel.open_process(

@@ -1,4 +1,4 @@
-"""The two clocks of the edge: wall time to show and compare expiries, trio's for deadlines."""
+"""Time helpers: the wall clock for timestamps and expiry, and trio's monotonic clock for deadlines."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ import trio
 
 
 def wall_ms() -> int:
-    """Milliseconds since the epoch by this machine's clock."""
+    """Return this machine's Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def deadline_in(seconds: float) -> float:
-    """The absolute deadline that many seconds from now; set at the edge and carried in the call."""
+    """Return the absolute deadline on trio's clock that is `seconds` from now."""
     return trio.current_time() + seconds
 
 
 def when(at_ms: int) -> str:
-    """A time for people and programs: ISO 8601, UTC, to the second."""
+    """Format a Unix time in milliseconds as ISO 8601 in UTC, to the second. Return "" for 0."""
     return _when(at_ms // 1000) if at_ms else ""
 
 

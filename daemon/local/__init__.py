@@ -1,1 +1,1 @@
-"""The state of this daemon's process and machine: its event log, readiness, resource use and sandbox."""
+"""The state of this daemon's process and machine: events and log, readiness, resources, rejections and sandboxing."""

@@ -1,4 +1,4 @@
-"""How apps can be confined on this machine: looked for while the rest of `daemon.startup.app_wiring` is loaded."""
+"""Detects how apps can be sandboxed on this machine. It runs at startup, in parallel with the remaining imports."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from scheduler.runtimes.sandbox_report import SandboxReport, explain, inspect_ma
 
 @dataclass(frozen=True, slots=True)
 class Confinement:
-    """What was found."""
+    """The cgroups and the sandbox that are available for apps on this machine, with a report for the user."""
 
     groups: ControlGroups
     probed: SandboxProbeResult
@@ -24,7 +24,7 @@ class Confinement:
 
 
 async def find_confinement(config: Config, home: Home, node_id: NodeId) -> Confinement:
-    """Try it out: a fifth of a second, in other processes."""
+    """Probe for cgroups and the strongest usable sandbox. The probes run in child processes and take about 0.2 s."""
     groups = await trio.to_thread.run_sync(find_control_groups, node_id)
     only = None if config.sandbox == "auto" else SandboxLevel(config.sandbox)
     probed = await probe_ladder(

@@ -1,6 +1,7 @@
-"""What happened on this node's watch: a bounded ring, and whoever listens (how many may is the API's affair).
+"""This node's recent events, in a ring buffer that listeners can subscribe to.
 
-A listener that does not keep up is told so and closed ("lagged"); it never slows anyone (`limits.event_queue`).
+A listener that falls more than `limits.event_queue` events behind is closed, so it never slows the node. The API limits
+the number of listeners.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ BOOTTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One thing that happened; `sequence` rises by one, so that a gap shows."""
+    """An entry of the node's event log. Sequence numbers are consecutive, so a reader can detect gaps."""
 
     sequence: int
     at_ms: int
@@ -31,7 +32,7 @@ class Event:
 
 
 class EventLog:
-    """Append, look back, listen."""
+    """A ring buffer of recent events, which also delivers each new event to its listeners."""
 
     def __init__(self, wall_ms: Callable[[], int], queue_max: int = QUEUE_MAX) -> None:
         self._queue_max = queue_max
@@ -41,22 +42,22 @@ class EventLog:
         self._listeners: set[trio.MemorySendChannel[Event]] = set()
         self._sequence = 0
         self.lagged = 0
-        """Listeners that were closed for it."""
+        """The number of listeners that were closed because they fell behind."""
 
     def add(self, kind: str, text: str) -> None:
-        """Note an event; never blocks."""
+        """Append an event and deliver it to the listeners, without blocking."""
         self._look_at_clock()
         self._append(kind, text)
 
     def _look_at_clock(self) -> None:
-        """Nobody tells a process that its clock was set; the times of events before and after differ by it."""
+        """Add a `clock.stepped` event if the wall clock has jumped, to explain the jump in the events' timestamps."""
         before_ms, self._ahead_ms = self._ahead_ms, self._wall_ahead_ms()
         moved_ms = self._ahead_ms - before_ms
         if abs(moved_ms) >= CLOCK_STEP_MS:
             self._append("clock.stepped", f"this node's clock jumped by {moved_ms / 1000:+.0f} s")
 
     def _wall_ahead_ms(self) -> int:
-        """The wall clock against one that nobody can set."""
+        """Return the offset of the wall clock from the monotonic boot clock."""
         return self._wall_ms() - int(time.clock_gettime(BOOTTIME) * 1000)
 
     def _append(self, kind: str, text: str) -> None:
@@ -73,17 +74,17 @@ class EventLog:
 
     @property
     def last(self) -> int:
-        """The number of the last event; 0 before the first."""
+        """The sequence number of the latest event, or 0 if there is none."""
         return self._sequence
 
     def kept(self) -> tuple[Event, ...]:
-        """The last events, oldest first."""
+        """Return the buffered events, oldest first."""
         self._look_at_clock()
         return tuple(self._kept)
 
     @contextmanager
     def listen(self) -> Iterator[AsyncIterator[Event]]:
-        """Everything from now on; the iterator ends when the listener lagged."""
+        """Subscribe to new events. The iterator ends if the listener falls too far behind."""
         send, receive = trio.open_memory_channel[Event](self._queue_max)
         self._listeners.add(send)
         try:

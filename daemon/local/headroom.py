@@ -1,9 +1,10 @@
-"""What this node has left of memory, of its disk and of the ledger's size, and who is refused when it runs short.
+"""Decides which requests this node rejects when memory or disk space is low, or the cluster state is too large.
 
-The one place that decides it. The edges ask here: outsiders' requests (memory), what is added through the API (disk,
-ledger), copies for other nodes (disk). The mesh itself, reads and removals are never refused: they keep a node whole,
-and make room; nor are invites for a full disk. What is short is told by `status`, and as an event when it begins and
-ends; it ends by itself.
+Low memory rejects external HTTP requests. A full disk rejects additions through the API, except invites, and copies
+from other nodes. A full cluster state rejects additions. Mesh traffic is never rejected, and the size limits never
+block reads or deletions, because those keep the node working and free space.
+
+A shortage appears in `status`, and as an event when it begins and ends. The node resumes automatically.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ if TYPE_CHECKING:
 
 MIB = 1 << 20
 LOOK_S = 1.0
-"""A figure is used for so long; a request costs no system call."""
+"""The time for which memory and disk readings are cached, to avoid a system call per request."""
 
 WATCH_S = 10.0
 TRIM_EVERY_S = 10.0
 HAND_OVER_S = 5.0
 
 TIGHT = 0.75
-"""Of the limit of memory: what the connections that are open can still bring should fit above it."""
+"""The fraction of the memory limit at which HTTP servers allow fewer connections, leaving room for open ones."""
 
 QUOTA_PERCENT = 75
 """The share of a memory quota at which the daemon is low on memory. Apps and the SQL process need the rest."""
@@ -48,13 +49,16 @@ QUOTA_PERCENT = 75
 SQL_MEMORY_BYTES_MIN = 160 * MIB
 
 ROOMY_BYTES = 10 << 30
-"""With so much free no disk is short, whatever share of it is in use: a tenth of a large one is more than a node needs,
-and the marks would refuse the first deploy on many a laptop."""
+"""The free space above which a disk never counts as full, whatever percentage is used.
+
+A tenth of a large disk is more than a node needs, and the percentage limits alone would reject the first deploy on many
+laptops.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class DiskUse:
-    """The home's file system, and what the ledger takes of it."""
+    """The usage of the state directory's file system, and the size of the Raft log and snapshot on it."""
 
     used_percent: float
     free_bytes: int
@@ -62,7 +66,7 @@ class DiskUse:
 
 
 def disk_in_use(home: Home) -> DiskUse:
-    """What is in use as its owner sees it: what is kept for root is not free."""
+    """Measure the state directory's disk usage. Blocks that are reserved for root do not count as free."""
     status = os.statvfs(home.root)
     used, free = status.f_blocks - status.f_bfree, status.f_bavail
     ledger_bytes = sum(_sizes(home.log)) + max(_sizes(home.snapshots), default=0)
@@ -70,7 +74,7 @@ def disk_in_use(home: Home) -> DiskUse:
 
 
 def spared_bytes(folder: Path, limits: NodeLimits) -> int:
-    """What is free of a folder's disk at the first of its marks. SQL's temporary files leave so much."""
+    """Return the free space at which a folder's disk hits its lowest limit. SQL's temporary files leave that free."""
     status = os.statvfs(folder)
     size_bytes = (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
     percent = min(limits.disk_copies_percent, limits.disk_writes_percent, limits.disk_lead_percent)
@@ -89,7 +93,7 @@ def sql_memory_bytes(limits: NodeLimits, quota: Callable[[], Quota] = node_quota
 
 
 def _sizes(folder: Path) -> list[int]:
-    """Of the files that stay: one that is compacted away meanwhile is no news."""
+    """Return the sizes of a folder's files, skipping those that compaction deletes during the scan."""
     found = []
     for path in folder.iterdir():
         with suppress(FileNotFoundError):
@@ -99,14 +103,13 @@ def _sizes(folder: Path) -> list[int]:
 
 @dataclass(slots=True)
 class Headroom:
-    """Looks as rarely as it can, and says what is short.
+    """Compares cached readings of memory and disk usage with the node's limits, and reports shortages.
 
     Args:
-        limits: The owner's.
-        memory: Bytes in use by this process.
-        disk: What is in use of the home's disk.
-        note: Told when something begins or ends to be short, as (kind, text).
-        quota: The memory limit in bytes of the container or service around the node, if there is one.
+        memory: Returns the bytes in use by this process.
+        disk: Returns the usage of the state directory's disk.
+        note: Adds an event, given its kind and text, when a shortage begins or ends.
+        quota: Returns the memory limit in bytes of the node's container or service, if there is one.
     """
 
     limits: NodeLimits
@@ -114,7 +117,7 @@ class Headroom:
     disk: Callable[[], DiskUse]
     note: Callable[[str, str], None]
     quota: Callable[[], int | None] = lambda: node_quota().memory_bytes
-    on_look: Callable[[], None] = field(default=lambda: None, init=False)  # called at each look of `watch`
+    on_look: Callable[[], None] = field(default=lambda: None, init=False)  # called in each iteration of `watch`
     _quota: tuple[float, int | None] = field(default=(float("-inf"), None), init=False)
     _memory: tuple[float, int] = field(default=(float("-inf"), 0), init=False)
     _disk: tuple[float, DiskUse] = field(default=(float("-inf"), DiskUse(0.0, 0, 0)), init=False)
@@ -122,8 +125,10 @@ class Headroom:
     _told: dict[str, str] = field(default_factory=dict, init=False)
 
     async def watch(self, ledger: Ledger) -> None:
-        """Tell of changes, and give up leadership once while the disk is past its last mark: more often, and two full
-        nodes would hand it to and fro."""
+        """Report shortages periodically, and transfer leadership when disk usage reaches `limits.disk_lead_percent`.
+
+        The transfer is tried once per shortage, because two full nodes would otherwise pass leadership back and forth.
+        """
         handed_over = False
         tidier = HeapTrimmer(self.memory)
         while True:
@@ -137,30 +142,31 @@ class Headroom:
                 await self._hand_over(ledger)
             await beat(WATCH_S)
 
-    # --- what the edges ask -----------------------------------------------------------------------------------
+    # --- admission checks ---------------------------------------------------------------------------------------
 
     def refusal(self) -> HttpRefused | None:
-        """Why no outsider's request is served now, if so (shed at the edge)."""
+        """Return the 503 error for external HTTP requests if memory is low, or else None."""
         if not (why := self._memory_short()):
             return None
         return HttpRefused("this node is low on memory", status=503, why=why, code="limit.memory")
 
     def is_tight(self) -> bool:
-        """Whether a crowd of connections has to become smaller, so that it does not come to refusals."""
-        return self._memory_now() >= TIGHT * self._memory_limit_mib() * MIB  # a second brings hundreds of MB
+        """Return whether memory is close enough to its limit that HTTP servers should reduce their connections."""
+        # Not cached, because usage can grow by hundreds of MB in a second.
+        return self._memory_now() >= TIGHT * self._memory_limit_mib() * MIB
 
     def is_disk_full(self) -> bool:
         """Return whether this node rejects writes because of its disk."""
         return self._is_past(self.limits.disk_writes_percent)
 
     def check_addition(self) -> None:
-        """Raises UnavailableError or ExhaustedError while nothing may be added through this node."""
+        """Raise UnavailableError if the disk is too full for writes, or ExhaustedError if the cluster state is full."""
         if self.is_disk_full():
             raise self._disk_full("this node is not accepting writes", "disk_writes_percent")
         self.check_ledger()
 
     def check_ledger(self) -> None:
-        """Raises ExhaustedError while the ledger, which lies on every node's disk, takes nothing more."""
+        """Raise ExhaustedError if the cluster state has reached its size limit."""
         if self.disk_use().ledger_bytes >= self.limits.cluster_state_mib * MIB:
             raise ExhaustedError(
                 "the cluster state has reached its size limit",
@@ -170,15 +176,15 @@ class Headroom:
             )
 
     def check_copy(self) -> None:
-        """Raises UnavailableError while this node keeps no copies for others."""
+        """Raise UnavailableError if the disk is too full to accept copies from other nodes."""
         if self._is_past(self.limits.disk_copies_percent):
             raise self._disk_full("this node is not accepting copies from other nodes", "disk_copies_percent")
 
     def warnings(self) -> list[str]:
-        """What is short, for people."""
+        """Return a message for the user about each current resource shortage."""
         return list(self._shortages().values())
 
-    # --- figures ----------------------------------------------------------------------------------------------
+    # --- readings -----------------------------------------------------------------------------------------------
 
     def memory_bytes(self) -> int:
         now = trio.current_time()
@@ -196,14 +202,14 @@ class Headroom:
             self._disk = (now, self.disk())
         return self._disk[1]
 
-    # --- judgement --------------------------------------------------------------------------------------------
+    # --- thresholds ---------------------------------------------------------------------------------------------
 
     def _is_past(self, percent: int) -> bool:
         use = self.disk_use()
         return use.used_percent >= percent and use.free_bytes < ROOMY_BYTES
 
     def _memory_now(self) -> int:
-        """To ask takes a descriptor: while there is none, the last answer has to do."""
+        """Read the process's memory usage, or return the last reading if no file descriptor is available."""
         try:
             return self.memory()
         except OSError as error:
@@ -239,7 +245,7 @@ class Headroom:
         return f"{self.disk_use().used_percent:.0f}% in use, limits.{limit} is {getattr(self.limits, limit)}"
 
     def _shortages(self) -> dict[str, str]:
-        """By resource, the worst of each."""
+        """Return a message for each resource that is short, describing the most severe limit that it has reached."""
         limits, found = self.limits, {}
         if why := self._memory_short():
             found["memory"] = f"this node is low on memory and rejects requests over TCP: {why}"
@@ -257,7 +263,7 @@ class Headroom:
         return found
 
     def _tell(self) -> None:
-        """Events for what began and what ended; a share that moved by a percent is neither."""
+        """Add an event for each shortage that began, ended or changed severity. A change in usage alone adds none."""
         found = self._shortages()
         marks = {resource: text.partition(":")[0] for resource, text in found.items()}
         for resource in marks.keys() | self._told.keys():
@@ -267,7 +273,7 @@ class Headroom:
         self._told = marks
 
     async def _hand_over(self, ledger: Ledger) -> None:
-        """Somebody with more room should lead; if there is nobody, this node does until its disk is really full."""
+        """Try to transfer leadership because the disk is nearly full. On failure, add an event and keep leading."""
         try:
             await ledger.transfer_leadership(deadline=trio.current_time() + HAND_OVER_S)
         except FreecloudError as error:

@@ -1,7 +1,7 @@
-"""What happens on this node, line by line on stderr: the terminal of `freecloud up`, or daemon.log in the home.
+"""Writes this node's events to stderr, which is the terminal of `freecloud up` or daemon.log in the state directory.
 
-It is written in a worker thread: a terminal that was stopped with Ctrl-S holds up nobody but its reader. The file is
-kept within bounds, for a daemon may run for years.
+Writes run in a worker thread, so a terminal that is paused with Ctrl-S does not block the node. The file is rotated,
+because a daemon may run for years.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from daemon.local.ready import STDERR
 from scheduler.runtimes.logs import escape_controls
 
 FILE_BYTES_MAX = 5 * 1024 * 1024
-"""Then it becomes daemon.log.1, and the one before that goes."""
+"""The size at which daemon.log is rotated to daemon.log.1, replacing the previous one."""
 
 
 class Journal:
-    """Writes every event of one start.
+    """Writes each event to stderr as one line, and rotates the log file.
 
     Args:
-        events: Told from the first one on.
-        path: Where stderr goes if the daemon was detached.
+        events: The event log. Events that it already holds are written too.
+        path: The file that stderr goes to if the daemon is detached.
     """
 
     def __init__(self, events: EventLog, path: Path) -> None:
@@ -34,7 +34,7 @@ class Journal:
         self._path = path
 
     async def run(self) -> None:
-        """For ever. Whoever reads too slowly misses what the ring of events has dropped since, and nothing else."""
+        """Write events until cancelled. If stderr is slow, only events that have left the ring buffer are lost."""
         written = 0
         while True:
             with self._events.listen() as news:
@@ -56,16 +56,16 @@ class Journal:
             while rest:
                 rest = rest[os.write(STDERR, rest) :]
         except OSError:
-            return  # a full disk, a terminal that was closed: the node goes on, and `freecloud events` tells the same
+            return  # a full disk or a closed terminal; `freecloud events` still shows the events
 
     def _make_room(self) -> None:
         status = os.fstat(STDERR)
         if not stat.S_ISREG(status.st_mode) or status.st_size < FILE_BYTES_MAX:
             return
         if not self._path.exists() or not os.path.samestat(status, self._path.stat()):
-            return  # a file of somebody's own choice
+            return  # the user redirected stderr to another file
         new = self._path.with_suffix(".log.new")
-        # Before the old one goes: on a full disk there may be none, and this is looked at again with the next line.
+        # Create the new file before renaming the old one. That may fail on a full disk, and the next write retries.
         fresh = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         self._path.replace(self._path.with_suffix(".log.1"))
         new.replace(self._path)
@@ -74,5 +74,5 @@ class Journal:
 
 
 def line_of(event: Event) -> str:
-    """As `freecloud events` shows it; names in it are others' (attack 47)."""
+    """Format an event as `freecloud events` does. Control characters are escaped, because the text may be untrusted."""
     return f"{when(event.at_ms)} {event.kind.ljust(18)} {escape_controls(event.text)}\n"

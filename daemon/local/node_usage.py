@@ -66,7 +66,7 @@ class CpuUse:
 
 
 def _machine_seconds() -> tuple[float, float] | None:
-    """Add up the CPUs that the node may run on."""
+    """Return the busy and the total seconds, summed over the CPUs that the node may run on, or None if unknown."""
     lines = {words[0]: words[1:9] for line in read_file("/proc/stat").split(b"\n") if (words := line.split(None, 9))}
     names = [b"cpu%d" % number for number in os.sched_getaffinity(os.getpid())]
     if not all(name in lines for name in names):  # LXCFS numbers a container's CPUs from zero

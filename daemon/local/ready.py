@@ -1,4 +1,4 @@
-"""Telling whoever started this process what it waits for, and once, however many lives the node has, that it serves."""
+"""Reports startup progress and readiness to the CLI process that started the daemon, or to the terminal."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ STDERR = 2
 
 
 class Ready:
-    """The lines that `freecloud up --detach` reads, until one has the addresses; in the foreground, words for a person.
+    """Reports startup progress and readiness: as JSON lines to `freecloud up --detach`, or as text in the foreground.
 
     Args:
-        descriptor: The pipe that the starter reads, ours from now on; None in the foreground.
+        descriptor: The pipe that the CLI reads, which this object now owns; None in the foreground.
     """
 
     def __init__(self, descriptor: int | None) -> None:
@@ -28,11 +28,11 @@ class Ready:
         self._notices: list[str] = []
 
     def add_notice(self, text: str) -> None:
-        """Keep a notice for the next `tell`."""
+        """Queue a notice to be shown when the node next reports that it is ready."""
         self._notices.append(text)
 
     def waits(self, text: str) -> None:
-        """What this start waits for, when that may last: nobody should look at a silent terminal."""
+        """Report what startup is waiting for, so that a slow step does not leave the terminal silent."""
         if self._descriptor is None:
             say(text)
             return
@@ -40,14 +40,14 @@ class Ready:
             os.write(self._descriptor, json.dumps({"text": text}).encode() + b"\n")
 
     def tell(self, node_id: NodeId, addresses: Addresses, notices: Sequence[str]) -> None:
-        """This life of the node serves. The starter hears of the first one, the log of those after it."""
+        """Report that the node is ready. A waiting CLI gets the first report; those after a restart go to the log."""
         notices, self._notices = [*self._notices, *notices], []
         if self._descriptor is not None:
             document: ReadyDocument = {"id": node_id, "addresses": addresses, "notices": list(notices)}
-            with suppress(BrokenPipeError):  # whoever started it did not wait
+            with suppress(BrokenPipeError):  # the CLI did not wait
                 os.write(self._descriptor, json.dumps(document).encode() + b"\n")
             os.close(self._descriptor)
-            # Its number may be any file's from here on.
+            # The descriptor's number may now be reused for another file.
             self._descriptor = None
             return
         for notice in notices:
@@ -55,7 +55,7 @@ class Ready:
         if not self._is_detached:
             for name, address in addresses.items():
                 if not address:
-                    continue  # a guest listens for links alone
+                    continue  # an untrusted node does not open every port
                 say(f"{name.ljust(8)} {address}")
             if addresses.get("http"):
                 say("open the dashboard with `freecloud dashboard` in another terminal")
@@ -63,7 +63,9 @@ class Ready:
 
 
 def say(text: str) -> None:
-    """One line for a person; what is in it may be others' (attack 47). Whoever cannot be told ends nobody: the disk of
-    the log may be full, or the terminal closed."""
+    """Write a line to stderr. Control characters are escaped, because the text may be untrusted.
+
+    Write errors are ignored, so that a full disk or a closed terminal does not stop the node.
+    """
     with suppress(OSError):
         os.write(STDERR, f"{escape_controls(text)}\n".encode())

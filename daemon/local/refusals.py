@@ -1,8 +1,8 @@
-"""What this node has refused since its start: counted by kind and by limit, and told as events.
+"""Counts the requests that this node has rejected since it started, by kind and by limit, and reports them as events.
 
-Whoever refuses counts for itself; this asks them all. Of each there is at most one event a minute: a flood of
-attempts must not push out of the ring of events what else has happened. Limits that refuse nobody, and only make
-something wait or end what is silent, are *reached*: that is counted, and no event.
+Components keep their own counters, which this module sums. Each kind or limit causes at most one event a minute, so
+that a flood cannot push other events out of the ring buffer. A limit is *hit* when it rejects a request, and *reached*
+when it only delays work or closes an idle connection. Reached limits are counted but cause no event.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ WATCH_S = 5.0
 TELL_EVERY_S = 60.0
 
 UNSURE: frozenset[RefusalKind] = frozenset({"stranger", "statement"})
-"""Whoever has not heard of a member yet takes it for a stranger, and what is said of it for a lie."""
+"""The kinds of rejection that a new member's valid traffic causes until this node learns of that member."""
 
 SETTLING_S = 2 * WATCH_S
-"""For so long after a member became known here, those are counted and not told: an event would be a false alarm."""
+"""The time after a new member appears during which `UNSURE` rejections cause no event, to avoid false alarms."""
 
 WHAT: Mapping[RefusalKind, str] = {
     "host": "an API request with an unknown Host header (possible DNS rebinding)",
@@ -70,17 +70,17 @@ API_CODES: Mapping[str, RefusalKind] = {
     "share.altered": "share",
     "limit.streams": "streams",
 }
-"""Which of the API's errors tell of somebody who may be up to something: the others are mistakes and answers."""
+"""The kind of rejection for each API error code that may indicate abuse. Other codes are ordinary client errors."""
 
 Count = Callable[[], Mapping[RefusalKind, int]]
 CountByCode = Callable[[], Mapping[str, int]]
 
 
 class Refusals:
-    """The sums of all that refuse somebody on this node.
+    """Sums the rejection counters of this node's components, and reports increases as rate-limited events.
 
     Args:
-        note: Told of what is new, as (kind, text).
+        note: Adds an event, given its kind and text.
     """
 
     def __init__(self, note: Callable[[str, str], None]) -> None:
@@ -95,73 +95,73 @@ class Refusals:
         self._settled_at = -inf
 
     def add(self, kind: RefusalKind, times: int = 1) -> None:
-        """For those who keep no count of their own."""
+        """Count rejections for a component that has no counter of its own."""
         self._own[kind] += times
 
     def add_error(self, error: FreecloudError) -> None:
-        """What the API answered to somebody."""
+        """Count an API error response if it may indicate abuse or was caused by a limit."""
         if (kind := API_CODES.get(error.stable_code)) is not None:
             self._own[kind] += 1
         if error.stable_code.startswith(LIMIT):
             self._own_limits[error.stable_code] += 1
 
     def newcomer(self) -> None:
-        """A member has become known to this node."""
+        """Briefly suppress events about unknown senders, because this node has just learned of a new member."""
         self._settled_at = trio.current_time() + SETTLING_S
 
     def ask(self, count: Count) -> None:
-        """Have these figures in the sums from now on."""
+        """Register a source of rejection counters to include in `counts`."""
         self._others.append(count)
 
     def counts(self) -> dict[RefusalKind, int]:
-        """How often each kind was refused since the start."""
+        """Return the number of rejections of each kind since the node started."""
         found = Counter(self._own)
         for count in self._others:
             found.update(count())
         return {kind: found[kind] for kind in WHAT}
 
     def ask_limits(self, count: CountByCode) -> None:
-        """Have these figures in `limits_hit` from now on."""
+        """Register a source of counters to include in `limits_hit`."""
         self._others_limits.append(count)
 
     def ask_reached(self, count: CountByCode) -> None:
-        """Have these figures in `limits_reached` from now on."""
+        """Register a source of counters to include in `limits_reached`."""
         self._reached.append(count)
 
     def ask_gossip(self, gossip: Gossip) -> None:
-        """Count what gossip refuses, and what has to wait there."""
+        """Register gossip's counters of rejected messages and deferred work."""
         self.ask(lambda: by_gossip(gossip))
         self.ask_reached(lambda: _reached_in_gossip(gossip))
 
     def ask_http(self, figures: Callable[[], HttpStatistics]) -> None:
-        """Count what this server refuses, by kind and by limit."""
+        """Register an HTTP server's rejection counters, by kind and by limit."""
         self.ask(lambda: by_http(figures()))
         self.ask_limits(lambda: _limits_of_http(figures()))
         self.ask_reached(lambda: dict(figures().reached))
 
     def ask_links(self, peers: Peers, server: RpcServer) -> None:
-        """Count what is refused on the mesh port and on links, by kind and by limit."""
+        """Register the rejection counters of the mesh port, the links and the RPC server."""
         self.ask(lambda: _by_links(peers.statistics(), server))
         self.ask_limits(lambda: _limits_of_links(peers.statistics()))
         self.ask_limits(lambda: dict(server.statistics().by_limit))
         self.ask_reached(lambda: {"call_time": server.statistics().late, "dial_pause": peers.statistics().dials_failed})
 
     def limits_hit(self) -> dict[str, int]:
-        """How often since the start, by the limit's code; without those that never were."""
+        """Return how often each limit has rejected a request, by error code. Zero counts are omitted."""
         return _sums([self._own_limits, *(count() for count in self._others_limits)])
 
     def limits_reached(self) -> dict[str, int]:
-        """The same of the limits that refuse nobody, by their names."""
+        """Return how often each limit that only delays work or closes idle connections was reached, by name."""
         return _sums(count() for count in self._reached)
 
     async def watch(self) -> None:
-        """Tell of what is new, for ever."""
+        """Report new rejections as events periodically, until cancelled."""
         while True:
             self.tell()
             await beat(WATCH_S)
 
     def tell(self) -> None:
-        """An event for each kind and each limit with news since its last one, unless that was a moment ago."""
+        """Add an event for each kind or limit that has new rejections, at most once a minute for each."""
         now = trio.current_time()
         for kind, count in self.counts().items():
             if kind in UNSURE and now < self._settled_at:
@@ -173,7 +173,7 @@ class Refusals:
                 self._note("limit.hit", f"{code} was hit {times}")
 
     def _take_untold(self, what: str, count: int, now: float) -> str:
-        """How often since it was last told, in words; "" when no event is due."""
+        """Mark new rejections as reported and return their number, such as "3 times". Return "" if no event is due."""
         times = count - self._told[what]
         if times <= 0 or now - self._told_at.get(what, -inf) < TELL_EVERY_S:
             return ""
@@ -204,7 +204,7 @@ def _limits_of_links(links: PeersStatistics) -> Mapping[str, int]:
 
 
 def by_gossip(gossip: Gossip) -> Mapping[RefusalKind, int]:
-    """What was refused in datagrams, and of what members say."""
+    """Return gossip's counts of rejected datagrams, records and claims that this node is down, by kind."""
     heard = gossip.statistics()
     seal = heard.seal
     unsealed = seal.refused_key + seal.refused_sender + seal.refused_replay + seal.refused_tag + seal.twins
@@ -227,7 +227,10 @@ def _reached_in_gossip(gossip: Gossip) -> Mapping[str, int]:
 
 
 def by_http(figures: HttpStatistics) -> Mapping[RefusalKind, int]:
-    """What an HTTP server refused before any application saw it; shortage of memory is this node's own affair."""
+    """Count the requests that an HTTP server rejected before any handler ran.
+
+    Rejections for low memory are omitted, because they are not the client's fault.
+    """
     return {"http": sum(count for code, count in _by_code(figures).items() if code != "limit.memory")}
 
 
@@ -237,5 +240,5 @@ def _limits_of_http(figures: HttpStatistics) -> Mapping[str, int]:
 
 
 def _by_code(figures: HttpStatistics) -> Mapping[str, int]:
-    """`timed_out` has the heads that were late, and the TLS handshakes too, which nobody can be told of."""
+    """Return an HTTP server's rejections by error code. `limit.head-time` includes TLS handshakes that timed out."""
     return dict(figures.refused) | {"limit.head-time": figures.timed_out}

@@ -1,7 +1,7 @@
-"""The scheduler's part on the node that leads: look, reconcile, propose; at every change, and when a plan asked for it.
+"""The scheduler's loop on the Raft leader: plans replica placement and proposes it, after each change or on a timer.
 
-Whatever is refused was planned from a view that is past: the next look makes a new plan. A leader that was deposed in
-the middle does no harm, for each entry names what it expects.
+A rejected entry was planned from a stale view, so the loop plans again. A leader that is deposed midway does no harm,
+because each entry carries its preconditions.
 """
 
 from __future__ import annotations
@@ -21,19 +21,18 @@ from scheduler.planning.planner import TermPlanner
 
 PROPOSE_S = 5.0
 AGAIN_S = 0.5
-"""After a refusal; what refused it is applied here within a heartbeat."""
+"""The longest wait to plan again after a rejected proposal. The conflicting entry applies within a heartbeat."""
 
 CHECK_S_MAX = 60.0
 
 
 class SchedulerLeader:
-    """One task for the life of the daemon; does something only while this node leads.
+    """Plans and proposes replica placement whenever this node is the Raft leader, and is idle otherwise.
 
     Args:
-        ledger: Told when this node leads, and proposed to.
-        sights: What gossip sees now.
-        wait: Returns when the ledger or gossip changed since the last call, or at the given time.
-        note: Told of what was refused, as (kind, text).
+        sights: Returns the current view of each member.
+        wait: Returns when the cluster state or gossip has changed since the last call, or at the given time.
+        note: Adds an event, given its kind and text, when a proposal fails.
         now_ms: The wall clock, for cron.
         rebalance_after_s: The time for which a node must be up before replicas move to it; 0 starts no moves.
     """
@@ -70,7 +69,7 @@ class SchedulerLeader:
                 await self._wait(trio.current_time() + AGAIN_S)
 
     async def _propose(self, plan: Plan) -> bool:
-        """False if something was refused or did not get through."""
+        """Propose a plan's entries in order. Stop and return False at the first one that fails."""
         for entry in plan.entries:
             try:
                 await self._ledger.propose(entry, deadline=trio.current_time() + PROPOSE_S)

@@ -1,4 +1,7 @@
-"""Carries out the leader's duties while this node leads; a deposed leader's proposals are refused by the ledger."""
+"""Runs the leader's duties, such as changing voters, recording failed nodes and rotating keys, while this node leads.
+
+The ledger rejects a deposed leader's proposals.
+"""
 
 from __future__ import annotations
 
@@ -17,22 +20,20 @@ from mesh.names import NodeId
 
 PROPOSE_S = 5.0
 RETRY_S = 1.0
-"""After a refusal or a timeout the plan is made anew, from what is known then; this is the pause before."""
+"""The pause before planning again after a proposal was rejected or timed out."""
 
 
 class DutyLoop:
-    """One task for the life of the daemon.
+    """Plans and proposes cluster maintenance, such as voter changes and key rotation, whenever this node leads.
 
     Args:
-        ledger: Told when this node leads, and proposed to.
-        me: This node.
-        keys: What a rotation needs.
-        sights: What gossip sees now.
-        group: The ledger's Raft group as its leader knows it.
-        wait: Returns when the ledger or gossip changed since the last call, or at the given time.
+        keys: Creates keys and re-encrypts secrets for a key rotation.
+        sights: Returns each member's current liveness.
+        group: Returns the Raft group's configuration and replication progress.
+        wait: Returns when the cluster state or gossip has changed since the last call, or at the given time.
         wall_ms: The wall clock.
-        moved_after_s: Down for so long, and a node's copies of files are made anew elsewhere.
-        note: Told of what was done, as (kind, text).
+        moved_after_s: The time for which a node must be down before its chunks are replicated to other nodes.
+        note: Adds an event, given its kind and text.
     """
 
     def __init__(
@@ -72,14 +73,17 @@ class DutyLoop:
                 await trio.sleep(RETRY_S)
 
     def _epoch_untold(self) -> tuple[Entry, ...]:
-        """What the ledger is still to hear of an epoch: who opened it may have ended before it could say so."""
+        """Return an `OpenEpoch` entry if a recovery has begun an epoch that the cluster state does not record yet.
+
+        The node that ran the recovery may have stopped before it proposed that entry.
+        """
         mesh, epoch = self._ledger.state.mesh, self._ledger.status().epoch
         return (OpenEpoch(epoch, MAJORITY_LOST),) if mesh is not None and mesh.epoch < epoch else ()
 
     async def _carry_out(self, plan: Plan) -> bool:
-        """False if something was refused or did not get through: the view it was made from is past.
+        """Propose a plan's entries and voter change. Return False if any failed, which calls for a new plan.
 
-        What is refused holds up nothing that follows: it may be refused for ever.
+        A rejected entry does not block the later ones, because it may be rejected every time.
         """
         is_done = True
         for entry in (*self._epoch_untold(), *plan.entries):

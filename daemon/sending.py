@@ -1,7 +1,7 @@
-"""A file as the body of a request: sent exactly as it was at one moment, or not at all.
+"""Streams a file as a request body, and aborts the upload if the file changes meanwhile.
 
 The size is announced where it is known, so that the daemon can refuse early and use its fast path for small objects.
-The daemon discards a body that ends early, so the last piece is held back until the file is known to be unchanged.
+The daemon discards a body that ends early, so the last block is held back until the file is known to be unchanged.
 """
 
 from __future__ import annotations

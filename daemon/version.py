@@ -1,4 +1,4 @@
-"""The program's version and the feature level it announces."""
+"""The freecloud version, and the feature level that tells peers which formats this version supports."""
 
 VERSION = "0.1.0"
 

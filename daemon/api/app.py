@@ -1,7 +1,7 @@
-"""The API as one ASGI application: check Host and Origin, find the operation, ask who is calling, run it.
+"""The API's ASGI application: it checks Host and Origin, authenticates the caller, and routes the request.
 
-Every path but the dashboard's files and the health checks goes through `_serve`; an operation that is not in a table
-does not exist. Errors become problem documents here and nowhere else.
+Every HTTP request goes through `_serve`, except CORS preflights, the dashboard's files and the health checks. Only the
+operations in `OPERATIONS` are routed. Errors that handlers raise become RFC 9457 responses here.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ OPENAPI_PATH = "/v1/openapi.json"
 
 
 class WrongMethod(RefusedError):
-    """The path exists, and takes other methods (RFC 9110 §15.5.6)."""
+    """The path exists, but does not support the request's method (RFC 9110 §15.5.6)."""
 
     code = "method"
 

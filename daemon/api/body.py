@@ -1,4 +1,4 @@
-"""Reading a request's JSON body: bounded, checked against the operation's schema, errors in one place."""
+"""Reads a request's JSON body within size limits, and validates it and the query against the route's schemas."""
 
 from __future__ import annotations
 

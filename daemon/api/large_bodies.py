@@ -1,8 +1,8 @@
-"""Large JSON bodies of one token are read a few at a time, and at a pace while more of them wait.
+"""Limits how many large JSON request bodies are read at once for each API token, and paces them while more wait.
 
-JSON is kept until it is whole. Two hundred bodies that were read together would hold two hundred megabytes, and every
-other request would wait for a piece of each in every turn of the loop. Those that wait here stay in the kernel, or with
-their sender. Each token has places of its own, so whoever stalls in them holds up nobody else.
+A JSON body is buffered until it is complete. Reading 200 at once would take 200 MB and delay all other requests in
+every event-loop iteration. A waiting body stays in the kernel or at its sender. Each token has its own slots, so a
+stalled client does not block other tokens.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ WAITING_A_PLACE = 32
 
 
 class LargeBodies:
-    """The places of all tokens; this machine's owner needs none."""
+    """The slots for reading large request bodies, one semaphore per API token. The local owner is exempt."""
 
     def __init__(self, limits: NodeLimits) -> None:
         self.limits = limits
@@ -41,7 +41,7 @@ class LargeBodies:
 
 
 class Arrival:
-    """One body on its way in. A context manager: at its end the place is free, if it took one."""
+    """Context manager for reading one request body. A large body takes a slot, which is released on exit."""
 
     def __init__(self, bodies: LargeBodies, principal: Principal) -> None:
         self._bodies = bodies

@@ -1,5 +1,8 @@
-"""The API as a table: every operation with the scope it asks. The router, the OpenAPI document and the tests of who
-may do what are all made from it; what is not in it is not served (deny by default)."""
+"""Declarations of API operations, each with the token scope that it requires.
+
+The router, the OpenAPI document and the authorization tests are all derived from them. An undeclared operation is not
+served.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ OPERATION, FAILURE = "freecloud.operation", "freecloud.failure"
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request on its way through the API."""
+    """The context that an API handler receives: the request, its caller and the node's services."""
 
     services: Services
     principal: Principal
@@ -74,17 +77,17 @@ Handler = Callable[[Call], Awaitable[D | Lines[D] | Content]]
 
 @dataclass(frozen=True, slots=True)
 class Operation(Generic[D]):
-    """One method on one path.
+    """One API route: an HTTP method, a path and its handler.
 
     Args:
-        scope: What the caller's token must hold: "read", "deploy", "data" or "admin"; LINK: none, the request itself
-            holds a proof; ANONYMOUS: none.
-        answer: The document that the handler gives, or emits one a line.
-        body: A JSON schema of the request's body, or ARCHIVE; None if it has none.
-        query: A schema of what may stand after the `?`, made by `schema`; nothing else may.
-        media_type: JSON, LINES for a streamed answer, or CONTENT for an object's bytes, of which `answer` tells.
-        adds: Whether it puts something into the ledger or on this disk that stays; refused where room is short.
-        also_json: Whether a streamed answer is one JSON document for a client that accepts only that.
+        scope: The token scope required: "read", "deploy", "data" or "admin". LINK needs no token, because the URL is
+            signed. ANONYMOUS needs no credential.
+        answer: The schema of the response, or of each line of a streamed response.
+        body: The JSON schema of the request body, ARCHIVE for raw bytes, or None for no body.
+        query: The allowed query parameters, built by `schema`. Others are rejected.
+        media_type: JSON, LINES for streamed JSON lines, or CONTENT for an object's bytes, which `answer` describes.
+        adds: Whether it adds lasting data to the cluster state or the disk, and so is refused when space is low.
+        also_json: Whether a client that accepts only JSON gets a streamed response as a single JSON document.
     """
 
     method: str

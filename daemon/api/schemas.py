@@ -1,4 +1,4 @@
-"""JSON schemas (2020-12) of the documents in `daemon.documents`, made of their types and the comments beside them."""
+"""Generates JSON schemas (2020-12) from the type hints and field comments in `daemon.documents`."""
 
 from __future__ import annotations
 

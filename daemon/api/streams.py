@@ -1,4 +1,4 @@
-"""How many streamed answers one token or link may have at once: each holds a queue or chunks of a file here."""
+"""Limits concurrent streamed responses per API token or shared object, because each buffers messages or chunks."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from mesh.errors import ExhaustedError
 
 
 class Streams:
-    """Counts them; this machine's owner is not counted, who could not stop the daemon otherwise.
+    """Counts open streamed responses. The local owner is exempt, so that the daemon can always be stopped.
 
     Args:
-        token_max: For each token, and for each object that links lead to.
+        token_max: The limit for each token, and for each object that is downloaded through share links.
     """
 
     def __init__(self, token_max: int) -> None:

@@ -1,6 +1,6 @@
-"""What a node, an app and a replica look like to a caller: made from the ledger and from what gossip observed.
+"""Builds the API's descriptions of nodes, apps and replicas from the cluster state and from gossip.
 
-Every observed fact has its age and its source; agreed facts have the ledger's index beside them.
+Responses give the age and source of observed data, and the Raft log index of committed data.
 """
 
 from __future__ import annotations

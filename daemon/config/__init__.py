@@ -1,1 +1,1 @@
-"""Settings, limits, listeners and the state directory."""
+"""A node's settings, limits, listening sockets, API certificates and state directory."""

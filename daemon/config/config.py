@@ -1,6 +1,6 @@
-"""What the owner of a node decides: flags over environment over `freecloud.toml` over defaults.
+"""Loads a node's configuration from flags, environment variables, `freecloud.toml` and defaults, in that precedence.
 
-One frozen `Config`, validated once; nothing else in the daemon reads the environment or argv.
+The result is one frozen `Config`, validated once. The rest of the daemon takes its settings from it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ DEFAULT_ADDRESS = {
     "sql": "127.0.0.1:6754",
     "s3": "127.0.0.1:6790",
 }
-"""Ports of the contract. Loopback unless told otherwise."""
+"""The documented default addresses, all on loopback."""
 
 PEERS_MAX = 64
 
@@ -71,10 +71,10 @@ _UNQUOTED_SIZE = re.compile(r"^[ \t]*[\w.]+[ \t]*=[ \t]*[0-9.]+ ?[kmgt]i?b?\b", 
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """Everything `run_node` needs to know.
+    """A node's validated configuration.
 
-    Addresses that were not named are None: the listener then begins at its default and gives way to the next free
-    port (contract of the command line).
+    A listening address that was not given is None. That listener tries its previous or default port, and falls back to
+    the next free one.
     """
 
     home: Path

@@ -1,27 +1,27 @@
-"""The state directory: one folder, one daemon (its layout, its lock, the ports it chose).
+"""A node's state directory (its "home"): the layout, the lock that admits one daemon, and the saved ports.
 
 HOME/
-  freecloud.toml     what the owner set (optional)
-  lock               held by the running daemon; names its pid
-  identity/          the node's key and certificate (0600; the one secret in clear)
-  mesh               which mesh this home belongs to, and whom to call first
-  boot               the counter of starts (fsynced)
-  place              never written again: its change time tells this home from a copy of it
-  origin             that change time, recorded so that chmod, chown and touch do not make this home a copy
-  removed            there when the mesh removed this node: its key never comes back
-  log/ snapshots/    the sealed Raft log and the ledger's snapshots
-  parts/             what the ledger keeps in files of its own: the index of all files
+  freecloud.toml     the configuration (optional)
+  lock               held by the running daemon; contains its pid
+  identity/          the node's key and certificate (0600; the only unencrypted secret)
+  mesh               the mesh that this node belongs to, and the peers to contact first
+  boot               the boot counter (fsynced)
+  place              written once: its ctime distinguishes this directory from a copy
+  origin             a record of that ctime, so that chmod, chown and touch are not mistaken for copying
+  removed            exists if the mesh removed this node, whose key can then never rejoin
+  log/ snapshots/    the encrypted Raft log and the snapshots of the cluster state
+  parts/             replicated state machines that have their own files, such as the object index
   shards/            this node's shards of SQL tables, encrypted
-  rekey              buckets that are being sealed under their newest keys, by number
-  bundles/           releases' sources by content address
-  chunks/            pieces of files, sealed, by their hashes
-  apps/ logs/        what runs here, and what it wrote
-  metrics/           48 hours of this node's metrics, one file an hour
+  rekey              the ids of buckets that are being re-encrypted with their newest keys
+  bundles/           the source archives of releases, by content hash
+  chunks/            encrypted file chunks, by hash
+  apps/ logs/        local app replicas and their output
+  metrics/           48 hours of this node's metrics, one file per hour
   builds/ venvs/     apps' build results, download caches and Python environments
-  run/daemon.sock    the API for this machine's owner (0600, peer credentials)
-  sql/               the SQL database's socket for this machine's owner, by the name that PostgreSQL's clients look for
+  run/daemon.sock    the API socket for the local owner (0600, peer credentials)
+  sql/               the SQL socket for the local owner, under the name that PostgreSQL clients expect
   ports.json         the ports in use, kept across restarts
-  lost+found/        state that was moved aside and never deleted
+  lost+found/        quarantined state, which is never deleted
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ SOCKET_PATH_BYTES_MAX = 107
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """The paths under one state directory; nothing here touches the disk but `prepare`."""
+    """The paths in one state directory. Only `prepare` touches the disk."""
 
     root: Path
 
@@ -209,7 +209,9 @@ def place_of(home: Home) -> int:
 
 
 class HomeLock:
-    """Held for the life of the daemon; the kernel lets go of it when the process dies, however it dies."""
+    """The daemon's exclusive lock on its state directory. The kernel releases it when the process exits or is
+    killed.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -283,7 +285,7 @@ def write_atomically(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 
 class KeptNames:
-    """A few names, in a file of their own."""
+    """A short list of names stored in a file, one per line, and replaced atomically."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -34,96 +34,95 @@ RANGES = {
 
 @dataclass(frozen=True, slots=True)
 class NodeLimits:
-    """What one node gives, and to whom it stops giving it first.
+    """One node's configurable resource limits and timeouts. Sizes and counts are maximums unless stated otherwise.
 
     Args:
-        memory_mib: Of the daemon; above it requests that come by TCP are refused, the mesh and the owner are not.
-        cluster_state_warn_mib: The ledger on this disk; above it `status` warns.
-        cluster_state_mib: Above it nothing is added to the ledger through this node.
-        disk_copies_percent: Of the home's disk in use; from there on it takes no copies of sources from other nodes.
-        disk_writes_percent: From there on nothing but invites is added through this node.
-        disk_lead_percent: From there on this node hands over leadership.
-        connections: To the API, and as many to the ingress; when there are more, idle and stalled ones give way.
-        connections_per_address: Of these from one address; loopback is exempt.
-        reserved_descriptors: That no connection to the API or the ingress gets: for links, the ledger and files.
-        auth_failures: Wrong API tokens that an address may offer within a minute before it has to wait.
-        streams_per_token: Answers that one API token may follow at once: events, logs, deploys; and large
-            downloads of one object by its links.
-        files_repair_after_s: When a node has been out for so long, its copies of files are made anew elsewhere. The
-            same on every node.
-        files_repair_mib_per_second: Of copies that this node sends to nodes that lack them, or takes over.
+        memory_mib: Daemon memory. Above it, client requests over TCP are refused; peers and the owner are served.
+        cluster_state_warn_mib: Size of the cluster state on this disk above which `status` warns.
+        cluster_state_mib: Size of the cluster state above which this node refuses additions to it.
+        disk_copies_percent: Disk use at which this node stops accepting copies from other nodes.
+        disk_writes_percent: Disk use at which this node refuses all additions except invites.
+        disk_lead_percent: Disk use at which this node hands over leadership.
+        connections: Connections to the API, and as many to the ingress. Beyond it, idle and stalled ones are evicted.
+        connections_per_address: Such connections from one address; loopback is exempt.
+        reserved_descriptors: File descriptors withheld from API and ingress connections, for links, Raft and files.
+        auth_failures: Invalid API tokens per address and minute before throttling starts.
+        streams_per_token: Concurrent streams (events, logs, deploys) per API token, and concurrent large downloads of
+            one object through share links.
+        files_repair_after_s: How long a node is out of service before its chunks are re-replicated elsewhere. Set the
+            same value on every node.
+        files_repair_mib_per_second: Rate at which this node sends missing copies or takes copies over.
         untrusted_audit_interval_s: How often an untrusted node has to prove that it still stores its chunks.
-        remote_sweep_after_s: A chunk is deleted from a remote once no object has needed it for this long. It applies
-            on the remote's keeper.
-        rebalance_after_s: When a node has been up for so long, replicas move to it if that spreads their app better;
-            0 turns these moves off. The same on every node.
-        sleep_idle_s: A hosted node that sleeps goes to sleep after so long without work. The same on every node.
-        sleep_wake_s: A hosted node that sleeps is marked out if it does not connect within this time.
+        remote_sweep_after_s: A chunk is deleted from a remote once no object has needed it for this long. It applies on
+            the remote's keeper.
+        rebalance_after_s: Uptime after which replicas move to a node if that spreads their app better; 0 disables these
+            moves. Set the same value on every node.
+        sleep_idle_s: Idle time after which a hosted node that may sleep does so. Set the same value on every node.
+        sleep_wake_s: Time for a waking hosted node to connect before it is marked out of service.
         alert_after_s: An alert opens once its problem has lasted this long. Set this and the next two on every node.
         alert_resolve_s: An alert resolves when its problem has been gone for this long.
         alert_5xx_percent: The share of an app's requests through one node that must fail for a `high-5xx` alert.
-        sql_connections: To the SQL database through this node; more are refused (53300).
-        sql_connections_per_role: Of these for one role; superusers are exempt.
-        sql_auth_failures: Wrong passwords of an address for a role within a minute, before it has to wait.
-        sql_login_s: For a client to log in.
-        sql_message_mib: Of one message: a script, or a statement's parameters.
-        sql_send_s: For a client to read on in a result.
-        sql_prepared: Statements of one session.
-        sql_portals: Of one session, and as many cursors.
-        sql_idle_transaction_s: Of silence in a transaction: the default of `idle_in_transaction_session_timeout`.
-        sql_idle_snapshot_s: The same under REPEATABLE READ and SERIALIZABLE, whatever the session has set.
-        sql_memory_mib: Of the process that answers SQL, and as much of its worker; a statement that needs more fails
-            (53200).
-        sql_spill_mib: Of the disk, for sorts and cursors of that process, and as much for its worker (53400).
-        sql_idle_s: When nobody has been connected for so long, that process ends; the next connection starts another.
-        http_request_line_kib: Of a request to the API or the ingress, as are the next seven.
-        http_head_kib: The request line and all header fields.
-        http_fields: Header fields.
-        http_chunk_extension_bytes: Of one chunk of a body.
-        http_head_s: For the head to arrive, and for the TLS handshake before it.
-        http_body_idle_s: Between two pieces of a body, either way.
-        http_body_bytes_per_second: The slowest body, once `http_body_idle_s` have passed.
-        http_keep_alive_s: Between two requests.
-        http_trailer_kib: Of the fields after a request's last chunk.
-        http_backlog_ms: For a new connection to be accepted, while clients give up waiting for that.
-        http_body_mib: Of a request to an app.
-        http_pipelined: Requests to apps in a row that do not wait for an answer; further ones are slowed.
-        http_answer_s: For an app to begin its answer.
-        http_stream_idle_s: Of silence within an app's response, such as an event stream, before it is closed.
-        websocket_message_kib: Of one message to the API; those to apps pass through unread.
-        websocket_queue: Messages that wait for the API; then no more are read.
-        websocket_ping_s: Of silence before the API sends a ping, and as long for the answer.
-        websocket_idle_s: Of silence both ways before a WebSocket to an app is closed.
-        api_body_kib: Of JSON in a request to the API.
-        api_bodies_per_token: Such bodies over 64 KiB that are read at a time for one API token.
-        api_bodies_mib_per_second: Their pace while more wait.
-        ingress_in_flight: Requests that this node has at one replica at a time.
-        ingress_uploads_percent: Of these, uploads whose body is still on its way.
-        ingress_uploads_mib_per_second: The pace of more than 8 uploads together, while others ask.
-        ingress_retries: Of a request that is safe to repeat, 0 to 2.
-        ingress_retries_percent: Of all requests, those that are repeated or sent to a second replica.
-        event_queue: Events that wait for one listener; then it is closed.
-        handshakes: Connections to the mesh port that have not proved whose they are.
-        handshakes_per_address: Of these from one address; loopback is exempt.
-        handshake_s: For such a connection to prove it.
-        link_queue: Messages that wait in one lane of a link; more are dropped.
-        link_queue_mib: Their size.
-        gossip_exchanges: Comparisons of all that is known, begun by this node at a time.
-        raft_pending_writes: Changes that wait for the ledger on this node.
+        sql_connections: SQL connections through this node; more are refused (53300).
+        sql_connections_per_role: SQL connections of one role; superusers are exempt.
+        sql_auth_failures: Wrong passwords per address, role and minute before throttling starts.
+        sql_login_s: Time for a SQL client to log in.
+        sql_message_mib: Size of one protocol message, such as a script or a statement's parameters.
+        sql_send_s: How long a client may pause while reading a result.
+        sql_prepared: Prepared statements per session.
+        sql_portals: Portals per session, and as many cursors.
+        sql_idle_transaction_s: The default of `idle_in_transaction_session_timeout`.
+        sql_idle_snapshot_s: Idle time in a REPEATABLE READ or SERIALIZABLE transaction, whatever the session sets.
+        sql_memory_mib: Memory of the SQL process, and as much for its worker; a statement beyond it fails (53200).
+        sql_spill_mib: Disk space for the SQL process's sorts and cursors, and as much for its worker's (53400).
+        sql_idle_s: Time without clients after which the SQL process exits. The next connection restarts it.
+        http_request_line_kib: Size of the request line. This and the next seven apply to the API and the ingress.
+        http_head_kib: Size of the request line and all headers.
+        http_fields: Number of header fields.
+        http_chunk_extension_bytes: Size of one chunk's extensions in a chunked body.
+        http_head_s: Time for the headers to arrive, and for the TLS handshake before them.
+        http_body_idle_s: Pause within a request or response body.
+        http_body_bytes_per_second: Minimum rate of a body, enforced after `http_body_idle_s`.
+        http_keep_alive_s: Idle time between two requests.
+        http_trailer_kib: Size of a request's trailer fields.
+        http_backlog_ms: Wait in the accept queue while clients are giving up.
+        http_body_mib: Size of a request body sent to an app.
+        http_pipelined: Consecutive pipelined requests to apps; further ones are slowed.
+        http_answer_s: Time for an app to begin its response.
+        http_stream_idle_s: Pause within an app's response, such as an event stream, before it is closed.
+        websocket_message_kib: Size of one message to the API. Messages to apps are relayed without parsing.
+        websocket_queue: Messages queued for the API before reading pauses.
+        websocket_ping_s: Idle time before the API sends a ping, and the time allowed for the pong.
+        websocket_idle_s: Idle time in both directions before a WebSocket to an app is closed.
+        api_body_kib: Size of a JSON request body sent to the API.
+        api_bodies_per_token: JSON bodies over 64 KiB that are read at once for one API token.
+        api_bodies_mib_per_second: Total read rate of those bodies while more are waiting.
+        ingress_in_flight: Concurrent requests from this node to one replica.
+        ingress_uploads_percent: Share of those requests that may be unfinished uploads.
+        ingress_uploads_mib_per_second: Total rate of more than 8 uploads while other requests arrive.
+        ingress_retries: Retries of a request that is safe to repeat, 0 to 2.
+        ingress_retries_percent: Share of all requests that may be retried or sent to a second replica.
+        event_queue: Events queued for one listener before it is disconnected.
+        handshakes: Unauthenticated connections to the mesh port.
+        handshakes_per_address: Such connections from one address; loopback is exempt.
+        handshake_s: Time for such a connection to authenticate.
+        link_queue: Queued messages per link and priority; more are dropped.
+        link_queue_mib: Total size of those messages.
+        gossip_exchanges: Concurrent push-pull state exchanges started by this node.
+        raft_pending_writes: Pending proposals on this node.
         raft_batch: Entries that this node, as the leader, sends in one message.
-        raft_in_flight: Such messages that one follower has not acknowledged.
-        raft_in_flight_mib: Their size.
-        raft_uncommitted_mib: Beyond it this node, as the leader, has changes wait.
-        raft_kept_entries: Of the log before the newest snapshot.
-        raft_snapshots: That this node, as the leader, sends at a time.
-        bundle_mib: An app's source, packed; the same on every node, as are the next three.
-        archive_entries: Files and folders in it.
-        archive_mib: Its size unpacked.
-        archive_ratio: How many times its packed size that may be.
+        raft_in_flight: Unacknowledged append messages per follower.
+        raft_in_flight_mib: Total size of those messages.
+        raft_uncommitted_mib: Size of uncommitted entries above which the leader delays proposals.
+        raft_kept_entries: Log entries kept before the newest snapshot.
+        raft_snapshots: Snapshots that this node, as the leader, sends at once.
+        bundle_mib: Size of an app's source archive. Set this and the next three to the same values on every node.
+        archive_entries: Files and folders in the archive.
+        archive_mib: Unpacked size of the archive.
+        archive_ratio: Ratio of the unpacked size to the packed size.
         app_pids: Processes and threads of one replica on this node.
-        app_descriptors: Of each of its processes.
-        app_log_mib: Of each of its three log files.
-        app_log_line_kib: Of a line there; a longer one is cut into several.
+        app_descriptors: File descriptors of each process of a replica.
+        app_log_mib: Size of each of a replica's three log files.
+        app_log_line_kib: Length of a log line; a longer one is split.
     """
 
     memory_mib: int = 512

@@ -1,4 +1,7 @@
-"""The node's listening sockets: named ports must be free, others give way, and what was chosen is kept."""
+"""Binds the node's listening sockets, and saves their ports for the next start.
+
+A port that the user specified must be free. Other listeners fall back to the next free port.
+"""
 
 from __future__ import annotations
 
@@ -45,14 +48,14 @@ and heartbeats pass, and whatever is large never arrive. Costs nothing on loopba
 
 
 class AddressMissing(UsageError):
-    """This machine does not have an address to listen on, or its name does not resolve. Both can change."""
+    """The listening address is not assigned to this machine, or its name does not resolve. Either may be temporary."""
 
     host = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """Bound sockets, not yet served; closed by whoever serves them."""
+    """A trusted node's bound sockets. Each is closed by the server that takes it over."""
 
     mesh: socket.socket
     gossip: socket.socket
@@ -76,7 +79,7 @@ class Listeners:
 
 @dataclass(frozen=True, slots=True)
 class UntrustedListeners:
-    """Of a node that is not trusted: for links, for this machine's owner, and for visitors if it is a gateway."""
+    """An untrusted node's bound sockets: the mesh port, the local API socket and, on a gateway, the ingress port."""
 
     mesh: socket.socket
     unix: socket.socket

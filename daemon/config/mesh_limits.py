@@ -1,4 +1,4 @@
-"""The owner's `[limits]`, as the links and the ledger take them: only what no other node has to agree with."""
+"""Converts `[limits]` into settings for handshakes, links and Raft. These values may differ between nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who has a port of this machine: for the error that says that it is taken."""
+"""Finds the processes that hold a local port, for the "already in use" error."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Whether machines that join one mesh can reach each other: a node listens on loopback unless told otherwise, and what
-it listens on is what the others are told to call."""
+"""Detects and explains invites and joins that cannot work because a node listens only on loopback.
+
+By default a node listens on loopback, and advertises its listening address to its peers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The owner's `[limits]`, as the parts that serve people take them."""
+"""Converts `[limits]` into settings for the API, the ingress, source archives and app replicas."""
 
 from __future__ import annotations
 

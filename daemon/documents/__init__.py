@@ -1,8 +1,8 @@
-"""What the API answers and `--json` prints, field by field: a promise to other people's programs.
+"""The response schemas of the API and of `--json` output. They are a public contract.
 
-Each document is a TypedDict. mypy holds the handlers that make it to it, and the commands that read it; the OpenAPI
-document is made of it (`daemon.api.schemas`), and the comment beside a field is what that says of it. A field is always
-there unless it is marked NotRequired: what isn't known is null.
+Each schema is a TypedDict, against which mypy checks the handlers and the CLI. `daemon.api.schemas` generates the
+OpenAPI schemas from them, with each field's comment as its description. A field is always present unless it is marked
+NotRequired; an unknown value is null.
 
-Nothing here imports more than `typing`, for the command reads these types, too.
+These modules depend only on `typing`, because the CLI imports them too.
 """

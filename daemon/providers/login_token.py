@@ -1,4 +1,4 @@
-"""API tokens as people paste and save them."""
+"""Cleans up and validates a provider's API token that a user pasted or saved in a file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A request for a node at a provider, and the name and settings that it comes to in a given mesh."""
+"""Validates a request to add a node at a hosting provider, and fills in the node's name and default settings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ IMAGES_ONLY = frozenset({"fly"})
 
 @dataclass(frozen=True, slots=True)
 class NodeRequest:
-    """An empty field stands for its default, or for its value in an unfinished add of the same node."""
+    """The options for adding a node at a hosting provider.
+
+    An empty field takes its default, or its value from an unfinished attempt to add the same node.
+    """
 
     provider: str
     name: str = ""

@@ -72,7 +72,7 @@ def rotate(
 
 
 class _Rotator:
-    """One run. It takes each step from the entry as it is now, so it can continue the work of another run."""
+    """One attempt to rotate a token. Each step rereads the vault entry, so it can resume an interrupted attempt."""
 
     def __init__(
         self, vault: Vault, first: Credential, progress: Progress, is_attended: bool, clock: Callable[[], int]

@@ -1,13 +1,13 @@
-"""The keys of buckets: secrets of the mesh, beside those of apps, that no app can name and no API tells.
+"""Bucket encryption keys, stored as mesh secrets that apps cannot reference and the API does not return.
 
-So they are sealed under the mesh's data key, and anew when that is changed, as all secrets are. A bucket gets
-another key with that, for whoever was removed knows the one it had: the *generation* of a bucket's key is that of the
-data key it was made for. All of a bucket's keys lie in one secret,
+Like all secrets, they are encrypted with the mesh's data key and re-encrypted when it rotates. Each bucket then also
+gets a new key, because a removed member knows the old one. A bucket key has the *generation* of the data key that it
+was created under. One secret holds all keys of a bucket (sizes in bytes):
 
     newest key 32 | (generation 4, key 32) of each older one that objects still need
 
-and the generation of the newest is that of the secret itself. Whoever leads seals secrets anew, one entry each; if it
-dies in between the next one sees by their generations which are left.
+The newest key has the generation of the secret itself. The leader re-encrypts one secret per log entry. If it fails
+midway, the next leader finds the remaining secrets by their generations.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def reseal(sealed: SealedSecrets, record: SecretRecord) -> SecretRecord | None:
 
 
 class SealedBucketKeys:
-    """See `storage.objects.service.BucketKeys`."""
+    """Implements `storage.objects.bucket_keys.BucketKeys` with encrypted secrets in the cluster state."""
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets) -> None:
         self._ledger = ledger

@@ -1,7 +1,7 @@
-"""The mesh's keys, as far as the ledger shares them with this node.
+"""The mesh's gossip and data keys, which are distributed through the cluster state.
 
-A generation is sealed to each trusted member in the ledger; here the shares are opened with the node's own key, and
-sealed for whoever joins. Nothing of them is ever written in clear.
+Each key generation is stored as one "share" per trusted member: a copy encrypted to that member's public key. This
+module decrypts this node's shares and creates shares for joining nodes. The keys are never stored in plaintext.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ DATA = "data"
 
 
 class KeyHolder:
-    """Opens this node's shares; remembers what it opened, for opening costs a scalar multiplication."""
+    """Decrypts this node's copies of the mesh's keys, and caches them because each costs a scalar multiplication."""
 
     def __init__(self, identity: Identity) -> None:
         self._identity = identity

@@ -1,4 +1,4 @@
-"""App secrets as this node may read them: opened for replicas, sealed anew when the data key was rotated."""
+"""Decrypts the secrets in the cluster state for replicas, and re-encrypts them after the data key is rotated."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 class SealedSecrets:
-    """Values never leave memory here but into a replica's own folder, by the runner."""
+    """Encrypts and decrypts secrets with the mesh's data key.
+
+    Plaintext stays in memory here. Only the app runner writes it out, into the replica's own folder.
+    """
 
     def __init__(self, ledger: Ledger, keys: KeyHolder) -> None:
         self._ledger = ledger

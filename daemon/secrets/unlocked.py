@@ -1,4 +1,4 @@
-"""The vault key, while its owner has lent it to this node. It is held in memory only."""
+"""Holds the credential vault's key, in memory only, while the vault is unlocked on this node."""
 
 from __future__ import annotations
 

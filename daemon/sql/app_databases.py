@@ -1,8 +1,8 @@
-"""What an app with `database: true` has in the SQL database: a role and a schema of its own, and the way there.
+"""Provisions the SQL role, schema and password of an app with `database: true`.
 
-Both are called `app_NAME`. The role may do what it likes in that schema, and elsewhere what everybody may, or what it
-is granted. Its password is made here, lies among the mesh's secrets, and is given to replicas alone. When the app is
-removed the role has none any more; its tables stay, and an app of that name finds them again.
+The role and the schema are both named `app_NAME`. The role owns that schema; elsewhere it has only PUBLIC's privileges
+and its own grants. Its password is generated here, stored as a mesh secret, and given only to replicas. Removing the
+app revokes the password but keeps the tables, which a later app of the same name inherits.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ HAS_ROLE, NO_ROLE = "42710", "42704"
 
 
 class AppDatabases:
-    """Gives apps their place in the database, and takes their way to it.
+    """Grants and revokes apps' access to the SQL database.
 
     Args:
-        socket: Of this node's owner, at the database.
-        address: Where programs of this machine find the database.
+        socket: The local owner's unix socket of the database.
+        address: The TCP address at which local replicas reach the database.
     """
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets, socket: Path, address: str) -> None:

@@ -1,7 +1,7 @@
-"""A statement's result as a stream of Arrow, which a process writes that lives as long as the answer.
+"""Streams a query result in Arrow format, using one child process per response.
 
-Loading pyarrow holds the interpreter, also in a thread, and its memory is never given back: so the daemon never does.
-What the two say to each other stands in `daemon.sql.arrow_writer`.
+The daemon never imports pyarrow: the import holds the GIL, even in a thread, and its memory is never released.
+`daemon.sql.arrow_writer` describes the protocol.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""PostgreSQL's texts of values as batches of Arrow; a type that Arrow does not have stays text."""
+"""Converts rows in PostgreSQL's text format to Arrow record batches. Types that Arrow lacks stay text."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ELEMENT = re.compile(r'"((?:[^"\\]++|\\.)*)"|[^,]+', re.DOTALL)
 
 
 class Batches:
-    """One stream. Of each column it is told the name, that of its type, and the type's modifier."""
+    """Encodes one Arrow IPC stream. Each column is given as (name, type name, typmod)."""
 
     def __init__(self, columns: Sequence[tuple[str, str, int]]) -> None:
         self._forms = [_form(kind, typmod) for _, kind, typmod in columns]

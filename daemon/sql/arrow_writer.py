@@ -1,7 +1,7 @@
-"""The process that writes one result as a stream of Arrow, for `daemon.sql.arrow_answers`.
+"""The child process that encodes one query result as an Arrow stream, for `daemon.sql.arrow_answers`.
 
-It replies to each line of JSON with a sign, a length of four bytes, and so many: behind + the next of the stream,
-behind - why there are none. The first line asks whether it can; the others are [columns, rows, whether that was all].
+It reads JSON lines. The first checks that pyarrow is available; the others are [columns, rows, is_last]. Each reply is
+a status byte, a four-byte length and a payload: `+` with the next bytes of the stream, or `-` with an error message.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rows as PostgreSQL's COPY writes CSV: NULL is nothing, an empty text is quoted."""
+"""Formats rows as CSV, as PostgreSQL's COPY does: NULL is an empty field, and an empty string is quoted."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""The SQL database's place in a node: its listening sockets, and the process beside the daemon that answers there.
+"""Starts the SQL process by socket activation, and supervises it.
 
-The daemon binds the sockets and never accepts. When somebody knocks it starts the process, which inherits them; when
-nobody has been connected for a while the process ends, and the daemon listens for the next knock. So a node whose
-database nobody uses pays nothing for it, and no client is ever refused in between: it waits in the kernel's queue.
+The daemon binds the SQL sockets but never accepts on them. When a client connects, it starts the process, which
+inherits the sockets and exits after a period without clients. An unused database therefore costs nothing. While no
+process runs, clients wait in the listen backlog and are not refused.
 
-The process can be killed at any moment (docs/design/sql.md). It dies with the daemon (`channel.lifeline`).
+The process can be killed at any moment (docs/design/sql.md). It dies with the daemon (`query.channel.lifeline`).
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ REPLACED = "the tables were replaced by a copy from another node"
 
 @dataclass(frozen=True, slots=True)
 class DatabaseSecrets:
-    """What the process needs, and nobody else may know."""
+    """The keys and credentials that the daemon passes to the SQL process."""
 
     key: bytes = field(repr=False)  # of the tables
     password: str = field(repr=False)  # of this node's owner, for clients that come by TCP
@@ -92,7 +92,7 @@ class DatabaseSecrets:
 
 @dataclass(frozen=True, slots=True)
 class DatabaseStatistics:
-    """How the process is."""
+    """The state and failure counters of the SQL process."""
 
     pid: int  # 0: there is none
     connections: int
@@ -102,18 +102,16 @@ class DatabaseStatistics:
 
 
 class Database:
-    """Runs the process whenever somebody wants the database.
+    """Starts the SQL process on demand, and supervises it.
 
     Args:
-        listeners: Bound.
-        ledger: Of this node.
-        store: Its part with the tables.
-        locks: Its ways to the processes of other nodes.
-        shards: Its calls to and from shard holders.
-        secrets: What opens that, and the password of the node's owner.
-        limits: Of this node.
-        note: Tells of events.
-        program: What the process runs.
+        listeners: The bound SQL sockets, which the process inherits.
+        store: The replicated state machine that holds the SQL tables.
+        locks: Carries lock messages to and from the SQL processes of other nodes.
+        shards: Carries calls to and from shard holders.
+        secrets: The store's encryption key, the local owner's password and other credentials.
+        note: Records an event, as (kind, text).
+        program: The command line of the process.
     """
 
     def __init__(

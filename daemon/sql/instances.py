@@ -1,4 +1,4 @@
-"""The daemon's access to attached instances: their catalog records, and their URLs among the mesh's secrets."""
+"""Reads the catalog records and secret URLs of instances: external PostgreSQL servers attached to the mesh."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LOOK_S, BUSY_S_MAX = 0.05, 10.0
 
 
 class Instances:
-    """Reads this node's copies. Changes are in `daemon.sql.attaching`, which is imported on first use."""
+    """Reads the attached servers from local state. `daemon.sql.attaching`, imported on first use, changes them."""
 
     def __init__(self, ledger: Ledger, store: SqlitePart[StoreTables], sealed: SealedSecrets) -> None:
         self._ledger, self.store, self.sealed = ledger, store, sealed

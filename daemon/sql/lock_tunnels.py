@@ -1,8 +1,8 @@
-"""What the database's processes say about locks, carried between this node's and the leader's (`query/locking`).
+"""Relays lock messages between the SQL processes of a follower and the leader (see `query.locking`).
 
-The daemon reads none of it. It adds one thing: a message is handed over when this node has applied all that its sender
-had, so whoever gets a lock sees what its last holder has committed. Locks last as long as their tunnel, which ends with
-its link, with either process, and when another node leads.
+The daemon does not decode them. It delivers a message only after this node has reached the sender's applied index, so a
+transaction that gets a lock sees what the previous holder committed. Locks are lost when their tunnel closes: when the
+link breaks, either process exits, or the leader changes.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ RECEIVED_BYTES_MAX = 64 * 1024
 @CARRIED.message("locks.carried")
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """One message in the tunnel, behind its length."""
+    """One length-prefixed message in a lock tunnel, with its sender's applied log index."""
 
     applied: int  # by its sender
     payload: bytes
@@ -91,7 +91,7 @@ class _End:
 
 
 class LockTunnels:
-    """Those of one node."""
+    """One node's tunnels for SQL lock messages: to the leader or, on the leader, from the other nodes."""
 
     def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, server: RpcServer) -> None:
         self._me, self._ledger, self._peers = me, ledger, peers

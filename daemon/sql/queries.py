@@ -1,6 +1,6 @@
-"""Statements that come by the API: carried out through the database's own socket, as those of any other client.
+"""Runs the API's SQL statements as an ordinary client of the database's unix socket.
 
-So there is one way into the database, and its process answers for what a statement takes.
+The database thus has a single entry point, and the SQL process bears each statement's cost.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ CANCEL_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What somebody wants to know, or to change.
+    """A SQL request and the session to run it in.
 
     Args:
-        text: One statement; several only without parameters.
-        parameters: Of $1, $2 …, as PostgreSQL's text. None: there are none, and there may be several statements.
-        role: As whom.
-        settings: Of its session.
+        text: One statement, or several if `parameters` is None.
+        parameters: The values of $1, $2 … in PostgreSQL's text format, or None for the simple query protocol.
+        role: The role to log in as.
+        settings: Session settings, as (name, value).
     """
 
     text: str

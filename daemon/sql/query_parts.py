@@ -1,4 +1,4 @@
-"""What the database says to its clients, as the API tells it: values of JSON, in parts of a bearable size."""
+"""Converts query results from PostgreSQL's protocol to the API's JSON, in batches of about 64 KiB."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Piece = Columns | TextRows | Done | ServerNotice | CopiedRow
 
 
 class Parts:
-    """Makes parts of results out of what a client of the database hears."""
+    """Collects the server's columns, rows, notices and command tags into `QueryResult` batches."""
 
     def __init__(self, readers: Readers) -> None:
         self._readers_of = readers

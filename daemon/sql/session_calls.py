@@ -1,4 +1,4 @@
-"""What the process that has the SQL sessions asks of its node, carried out (`query.channel.messages`)."""
+"""Serves the SQL process's requests for Raft proposals, read barriers and staleness (`query.channel.messages`)."""
 
 from __future__ import annotations
 
@@ -20,15 +20,14 @@ CALL_S_MAX = 3600.0
 
 
 class SessionCalls:
-    """The calls of one life of the process.
+    """Handles the requests that one SQL process sends to the daemon, until that process exits.
 
     Args:
-        line: To the process.
-        ledger: Of this node.
-        is_current: Whether the process reads the present tables. If not, an answer would have it read old rows as the
-            newest: it gets none.
-        show: Has the process see all that was applied.
-        nursery: For what takes a while; it ends with the process.
+        line: The channel to the process.
+        is_current: Whether the process reads the current database file. If not, successful replies are withheld,
+            because it would treat stale rows as current.
+        show: Makes all applied entries visible to the process.
+        nursery: Runs the requests that must wait. It ends with the process.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
-"""Who may use the SQL database through this node without an account there: this machine's owner, as its superuser.
+"""The connection URLs and password with which the node's owner logs in to the SQL database as superuser.
 
-Over the unix socket he is known by his uid. PostgreSQL's clients that only speak TCP need a password: one of this node,
-derived from its identity. It is written to a file when somebody asks for the address, never before.
+The unix socket authenticates the owner by uid. TCP clients need a password, which is derived from this node's identity.
+It is written to a file only when the URL is requested.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The secret from which SCRAM makes up a salt for a name that is nobody's (`query.pgwire.scram.stand_in`).
+"""The secret from which SCRAM derives mock salts for roles that do not exist (`query.pgwire.scram.stand_in`).
 
-It is the same at all nodes and at all times, as a role's salt is: else two answers would give away which names are
-roles. It begins as a function of the data key, so that nobody has to wait for a quorum and all propose the same; among
-the mesh's secrets it then outlives that key.
+Like a real salt, it must be the same on all nodes and never change, or comparing two replies would reveal which roles
+exist. It is first derived from the data key, so logins need no quorum and all nodes propose the same value. It is then
+stored as a mesh secret, so that it survives key rotation.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ RETRY_S = 60.0
 
 
 class SqlSalt:
-    """One node's way to it.
+    """Reads and stores the mesh-wide secret for mock SCRAM salts.
 
     Args:
-        own: What stands for it until a joiner has the ledger.
+        own: The fallback value until a joining node has received the cluster state.
     """
 
     def __init__(self, ledger: Ledger, keys: KeyHolder, sealed: SealedSecrets, own: bytes) -> None:

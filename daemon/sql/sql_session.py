@@ -1,6 +1,6 @@
-"""A session at this node's SQL database for a command: over the owner's socket, one question at a time.
+"""The CLI's SQL client: it sends one query at a time over the local owner's unix socket.
 
-Plain sockets, as in `daemon.client`; what is said on them is the business of `query.pgwire.client_protocol`.
+It uses blocking sockets, like `daemon.client`. `query.pgwire.client_protocol` implements the protocol.
 """
 
 from __future__ import annotations
@@ -34,15 +34,14 @@ Said = Columns | TextRows | CopiedRow | ServerNotice | Done | SqlError
 
 
 class SqlSession:
-    """Begins when it is made.
+    """A blocking session with the local SQL database. The constructor connects and logs in.
 
     Args:
-        path: Of the database's socket.
-        role, database: As whom, and where.
+        path: The database's unix socket.
 
     Raises:
         SqlError: There is no such role or database.
-        UnreachableError: No daemon runs there.
+        UnreachableError: No daemon listens on the socket.
     """
 
     def __init__(self, path: Path, role: str, database: str) -> None:

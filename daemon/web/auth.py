@@ -1,7 +1,8 @@
-"""Who is asking: the unix socket's peer, or the holder of an API token.
+"""Authenticates API callers, by the unix socket's peer credentials or by an API token.
 
-A token is `fct_ID_SECRET_PIN`: the ledger holds a hash of the secret, the pin lets a client elsewhere recognise this
-node. TCP always needs one, loopback included; browsers have no ambient right here, for nothing is a cookie.
+A token is `fct_ID_SECRET_PIN`. The cluster state stores a hash of the secret, and the pin lets a remote client verify
+this node's certificate. TCP always needs a token, even on loopback. No cookies are used, so browsers have no ambient
+authority.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ PAUSE_S_MAX = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """Who asks and what it may do."""
+    """An API caller and the scopes that it is granted."""
 
     name: str
     scopes: frozenset[str]
@@ -59,13 +60,13 @@ BEARER = Principal("a share link", frozenset({LINK}))
 
 
 class Throttle:
-    """Counts wrong tokens by address; after some within a minute the next one waits 1, 2, 4 … 60 s.
+    """Throttles invalid tokens by client address, with a backoff of 1, 2, 4 … 60 s after too many in a minute.
 
-    Only wrong ones: a right token always passes. Nobody guesses its 24 random bytes, and behind one address stand many:
-    another program of this machine, or a page in its browser, must not be able to lock the owner out.
+    A valid token always passes. Its 24 random bytes cannot be guessed, and clients share addresses: another local
+    program or a web page must not be able to lock the owner out.
 
     Args:
-        failures_max: Wrong tokens within a minute that cost nothing yet.
+        failures_max: Invalid tokens per minute before throttling starts.
     """
 
     def __init__(self, failures_max: int) -> None:

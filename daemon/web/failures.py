@@ -1,4 +1,4 @@
-"""What the log is told when a request about files meets a bug: where in the program, and nothing of which file."""
+"""Redacts bucket and object names from the log when a storage request hits a bug. The stack frames are kept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An error as an RFC 9457 problem document; nowhere else does the API make one."""
+"""Converts errors to RFC 9457 problem details, for all of the API's error responses."""
 
 from __future__ import annotations
 

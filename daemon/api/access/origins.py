@@ -1,10 +1,10 @@
-"""Checks that a request over TCP was meant for this node and does not come from a foreign page (attacks 29 and 30).
+"""Checks the Host and Origin headers of requests over TCP, against DNS rebinding and cross-site requests.
 
-A page in the owner's browser can point a name of its own at this machine (DNS rebinding): its requests then arrive
-here with that name as their Host. So Host must be a name or an address that is this node's. An address cannot be
-rebound: where the node listens beyond loopback, every address is good, for it may have many.
+In DNS rebinding, a web page points its own domain at this machine, and its requests arrive with that domain as their
+Host. Host must therefore be a name or an address of this node. An IP address cannot be rebound, so a node that listens
+beyond loopback, and may have many addresses, accepts any.
 
-Origin must be this node's, or the API origin of another member, whose dashboard continues here when that node fails.
+Origin must be this node's, or the API origin of another member, whose dashboard fails over to this node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from mesh.errors import RefusedError
 
 
 class Origins:
-    """The names that one node goes by, and the origins that may call it."""
+    """The host names of one node, and the origins that may call its API."""
 
     def __init__(self, services: Services) -> None:
         self._services = services

@@ -1,4 +1,4 @@
-"""API tokens: made once, shown once, kept as a hash in the ledger."""
+"""Routes that create, list and revoke API tokens. A token is shown once; the cluster state stores only a hash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Detection for clients that cannot run it themselves, such as a browser. The node stores nothing."""
+"""The route that derives a manifest from a project's files, for clients such as browsers. It stores nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ingress of this node: its sums, what it knows of each replica, and the account of every request that failed."""
+"""`GET /v1/ingress`: this node's reverse-proxy totals, per-replica statistics and records of failed requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""App secrets: the value comes in, is sealed under the mesh's data key, and never goes out again."""
+"""Routes for app secrets. They encrypt each value with the mesh's data key and never return it."""
 
 from __future__ import annotations
 

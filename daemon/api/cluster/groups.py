@@ -1,4 +1,4 @@
-"""`GET /v1/groups`: the Raft groups beside the ledger, from memory: none is woken for it, and no file is opened."""
+"""`GET /v1/groups`: lists the object index's Raft groups from memory, without waking one or opening a file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hosted nodes: add one, and list the trusted members for one again."""
+"""Routes that add a hosted node (a container at a provider) and regenerate its list of trusted members."""
 
 from __future__ import annotations
 

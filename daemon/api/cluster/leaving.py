@@ -1,4 +1,4 @@
-"""How a member goes for good: what has to move first, and who may not go yet."""
+"""Routes that drain and remove a member, with the checks that a removal leaves a quorum and enough data copies."""
 
 from __future__ import annotations
 

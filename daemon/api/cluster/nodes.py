@@ -1,4 +1,4 @@
-"""Members: list, show, explain, label, reach, invite."""
+"""Routes that list, explain, label and invite nodes, and contact a node at a new address."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Going on without a lost majority: who survives and how far each log reaches; then, when told so, the next epoch.
+"""Routes that recover from a permanently lost quorum by starting a new epoch from the best surviving Raft log.
 
-Nothing here happens by itself. Looking changes nothing; acting asks for the mesh's id and for the very epoch
-that was shown, so that two people who act at once open one epoch, not two.
+Recovery is never automatic. The preview lists the survivors and their log positions, and changes nothing. The request
+to recover must name the mesh's id and the previewed epoch, so two concurrent requests start only one epoch.
 """
 
 from __future__ import annotations

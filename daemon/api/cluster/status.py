@@ -1,4 +1,4 @@
-"""`GET /v1/status`: the mesh as this node sees it, and how old that is."""
+"""`GET /v1/status`: this node's view of the mesh, with its staleness and warnings."""
 
 from __future__ import annotations
 

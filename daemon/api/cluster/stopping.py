@@ -1,4 +1,4 @@
-"""The votes of a node that is stopped with `freecloud down`: which ones move first, and what the stop leaves behind."""
+"""Waits for other nodes to take over this node's Raft votes in `freecloud down`, and warns if a quorum is lost."""
 
 from __future__ import annotations
 

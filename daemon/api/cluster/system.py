@@ -1,4 +1,4 @@
-"""The daemon itself: stop it, its background work, recovery."""
+"""Routes that drain and stop this daemon, and list its background jobs."""
 
 from __future__ import annotations
 

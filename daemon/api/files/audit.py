@@ -1,4 +1,4 @@
-"""Whether every object has its copies, counted now."""
+"""`GET /v1/files/check`: checks on demand that every object has enough copies, and streams the progress."""
 
 from __future__ import annotations
 

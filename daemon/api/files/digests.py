@@ -1,6 +1,6 @@
-"""What a sender says that the bytes are: what arrived as something else is not kept.
+"""Verifies an upload against the digests in its headers. An upload that does not match is not stored.
 
-Source: RFC 9530 (Content-Digest, Repr-Digest); RFC 1864 (Content-MD5), for many clients of object stores know no other.
+Source: RFC 9530 (Content-Digest, Repr-Digest); RFC 1864 (Content-MD5, the only one that many storage clients send).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Links to objects: made by whoever may read them, and opened by whoever has one, without a token."""
+"""Routes that create and serve share links: signed, expiring URLs that download an object without a token."""
 
 from __future__ import annotations
 

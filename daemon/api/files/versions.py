@@ -1,4 +1,4 @@
-"""Old versions of objects over HTTP: looked through, and restored. Their bytes are asked for as the object's are."""
+"""Routes that list, restore, export and import object versions. The object download route serves their content."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`/v1/events`: what happened and what happens, as JSON lines or over a WebSocket."""
+"""`/v1/events`: recent and live events, as JSON lines or over a WebSocket."""
 
 from __future__ import annotations
 

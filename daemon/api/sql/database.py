@@ -1,4 +1,4 @@
-"""`/v1/db`: statements for the SQL database from programs that do not speak PostgreSQL's protocol, and where it is."""
+"""`/v1/db`: runs SQL over HTTP, and returns the connection URLs for PostgreSQL clients."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def _text_of(value: str | bytes | float | bool | None) -> str | None:
 
 
 class _Json:
-    """One document out of a result's parts, however many there are."""
+    """Streams the batches of a query result as a single JSON object."""
 
     def __init__(self, give: Callable[[bytes], Awaitable[None]]) -> None:
         self._give = give
@@ -119,7 +119,7 @@ def _json(value: object) -> str:
 
 
 class _Csv:
-    """A result as PostgreSQL's COPY writes it with a header: NULL is nothing, an empty text is quoted."""
+    """Streams a query result as CSV with a header. As in COPY, NULL is an empty field and an empty string is quoted."""
 
     def __init__(self, give: Callable[[bytes], Awaitable[None]]) -> None:
         self._give = give

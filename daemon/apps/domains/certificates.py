@@ -1,6 +1,6 @@
-"""Certificates as sealed secrets, and the TLS contexts that serve them by SNI.
+"""Stores HTTPS certificates as encrypted secrets, and builds the TLS contexts that serve them by SNI.
 
-A private key is in clear only in memory. The `ssl` module reads keys from a path, so it gets an anonymous memory file.
+A private key is in plaintext only in memory. The `ssl` module reads keys from a path, so it is given a memfd.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ STORED = Codec()
 @STORED.message("domains.certificate")
 @dataclass(frozen=True, slots=True)
 class StoredCertificate:
-    """The value of one secret. The key and its chain are replaced together."""
+    """A certificate chain and its private key, stored in one secret so that they are replaced together."""
 
     issued: Issued
     pem: bytes

@@ -33,7 +33,7 @@ CHALLENGE_CHARACTERS_MAX = 512
 
 
 class Issuer:
-    """Runs attempts that the ledger has already recorded as begun."""
+    """Orders a certificate by ACME, once the attempt has been recorded in the cluster state."""
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets, certificates: Certificates) -> None:
         self._ledger = ledger

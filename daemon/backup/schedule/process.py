@@ -1,4 +1,4 @@
-"""The daemon's side of `cli.backup.schedule_child`."""
+"""Runs `cli.backup.schedule_child`, the child process that makes a backup or tests its destination."""
 
 from __future__ import annotations
 

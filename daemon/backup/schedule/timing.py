@@ -36,7 +36,7 @@ class Step:
 
 
 class Timer:
-    """Decides for one node while that node is not running a backup."""
+    """Decides when this node claims a backup run or marks one as failed. It is not stepped during a local backup."""
 
     def __init__(self, me: str, started_ms: int) -> None:
         self._me, self._started_ms = me, started_ms

@@ -1,4 +1,7 @@
-"""The ingress of a trusted node. It is a gateway's if the node has a public URL, and serves untrusted gateways."""
+"""Builds a trusted node's ingress, which also serves the requests that untrusted gateways forward.
+
+If the node has a public URL, its ingress is itself a gateway.
+"""
 
 from __future__ import annotations
 

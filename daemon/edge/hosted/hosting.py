@@ -11,7 +11,7 @@ from mesh.rpc.server import Caller, RpcServer
 
 
 class Hosting:
-    """Reports the members that this start was given, and stops dialling when a newer start replaces it."""
+    """Reports the member list that this container started with, and stops dialling once another one replaces it."""
 
     def __init__(self, home: Home, server: RpcServer) -> None:
         listed = decode_members("".join(KeptNames(home.root / LIST_FILE).read()))

@@ -22,11 +22,11 @@ CLOSING_SAMPLE_S = 0.1
 
 
 class IdleWatch:
-    """The requests on the ingress's fast path are only counted, so this samples the counters.
+    """Detects when a hosted node is idle. It polls counters, because the ingress's fast path only counts requests.
 
     Args:
         usage: Returns a sample of the node's work.
-        is_replaced: Whether a newer start of this node has taken over.
+        is_replaced: Whether a newer instance of this node has taken over.
     """
 
     def __init__(

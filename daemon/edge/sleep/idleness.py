@@ -1,4 +1,4 @@
-"""A hosted node's side of sleep: when it is idle, and when it logs that it needs a link. A machine without I/O."""
+"""Decides when a hosted node is idle, and when it asks through its log for a trusted node to connect. No I/O."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Usage:
 
 
 class Idleness:
-    """A node is never idle until a trusted node has told it that it may sleep."""
+    """Tracks whether a hosted node is idle. It never is until a trusted node has allowed it to sleep."""
 
     def __init__(self, now: float) -> None:
         self.activity = Activity()

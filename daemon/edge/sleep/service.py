@@ -38,7 +38,7 @@ NOT_MISSING = (MemberState.ALIVE, MemberState.LEFT, MemberState.AWAY)
 
 
 class Sleeper:
-    """One hosted node's machine, and the state of the tasks that work for it."""
+    """The `Waker` state machine for one hosted node, and the state of the tasks that drive it."""
 
     def __init__(self, node_id: NodeId, wake_s: float) -> None:
         from daemon.edge.sleep.waker import Waker

@@ -1,7 +1,7 @@
-"""A trusted node's side of sleep: when to dial a hosted node, close its link, and change its record. No I/O.
+"""Decides when a trusted node dials a sleeping hosted node, closes the link, and updates its sleep record. No I/O.
 
-A node dials while its ledger is up to date and says awake or waking, and for a limited time after a demand of its own.
-The latter needs no ledger write, because the quorum may depend on the node that is asleep.
+It dials while its cluster state is current and records the hosted node as awake or waking. It also dials for a limited
+time when it needs that node itself. This takes no Raft write, because the quorum may depend on the sleeping node.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Steps:
 
 
 class Waker:
-    """One hosted node, as one trusted node treats it.
+    """The state machine with which a trusted node wakes one hosted node and lets it sleep.
 
     Args:
         wake_s: A wake fails after this long.

@@ -1,4 +1,4 @@
-"""A trusted node follows the reports of one untrusted node, and offers it orders when its own are out of date."""
+"""Polls an untrusted node's status reports, and offers it new orders (the apps to run) when it holds stale ones."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ OFFERS_BURST, OFFER_EVERY_S = 10, 2.0
 
 
 class Follower:
-    """Everything that this node knows about one untrusted node's apps.
+    """Tracks one untrusted node's latest report and liveness, and keeps its app assignments current.
 
     Args:
         forwarders: Returns a few trusted nodes to ask while there is no link to the untrusted one.
         on_change: Called when the report or the liveness has changed.
-        warn: Told once about each new problem.
+        warn: Called once for each new problem.
     """
 
     def __init__(

@@ -22,7 +22,7 @@ FIRST_ORDERS_S = 10.0
 
 
 class HeldOrders:
-    """The newest orders that any trusted node has offered; an `AssignmentSource`.
+    """An untrusted node's newest app assignments and secrets from any trusted node. Implements `AssignmentSource`.
 
     Args:
         running_apps: Returns the apps that have replicas here.

@@ -46,11 +46,11 @@ DECLINED = "this node has no sandbox, so it runs only one app"
 
 
 class LocalApps:
-    """The apps of one start of an untrusted node.
+    """Runs the app replicas that are assigned to this untrusted node.
 
     Args:
-        server: `run` registers the methods on it, so start that before the node accepts links.
-        name: Of this node, for the replicas' environment.
+        server: `run` registers the RPC methods on it, so start `run` before the node accepts links.
+        name: This node's name, for the replicas' environment.
         note: Records an event, as (kind, text).
     """
 

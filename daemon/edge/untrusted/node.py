@@ -1,7 +1,8 @@
-"""One start of a guest, a node that is not trusted: it stores encrypted chunks, and runs apps that allow it.
+"""Runs an untrusted node, which stores encrypted chunks and runs only the apps that allow it.
 
-It has no ledger, no gossip, no keys of the mesh, and no port but the one for links and a gateway's ingress. Whoever
-takes over its machine finds ciphertext, and where the trusted members are.
+It takes no part in Raft or gossip, and has none of the mesh's keys. It exposes only the mesh port and, as a gateway,
+the ingress port. An attacker who takes over its machine finds ciphertext, the trusted members' addresses, and the apps
+assigned to it with any secrets sent for them.
 """
 
 from __future__ import annotations
@@ -69,10 +70,10 @@ NO_STORE = b"\0" * 16
 
 
 class UntrustedNode:
-    """The parts of one start.
+    """The components of a running untrusted node.
 
     Args:
-        known: Its mesh, as the start before or its welcome left it.
+        known: The mesh's id and members, as saved by the previous run or by the join.
     """
 
     def __init__(

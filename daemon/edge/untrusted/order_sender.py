@@ -1,4 +1,4 @@
-"""Hands one untrusted node its orders."""
+"""Sends an untrusted node its orders: the apps that it is to run and serve."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ OFFER_S = 60.0
 
 
 class OrderSender:
-    """The orders of one node as this node's ledger has them. Only their digest is kept between offers.
+    """Derives one untrusted node's app assignments from the cluster state, and offers them to it.
+
+    Only their digest is cached between offers.
 
     Args:
         decrypt: Returns the value of a secret.

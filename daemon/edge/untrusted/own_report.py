@@ -1,4 +1,4 @@
-"""An untrusted node's own report, for the trusted nodes that wait for the next one."""
+"""An untrusted node's report of its capacity and replicas, which trusted nodes long-poll."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ FAREWELL_S = 2.0
 
 
 class OwnReport:
-    """Builds the report when it is asked for. It has no task, and measures nothing while nobody asks.
+    """Builds this untrusted node's status report on request. It measures nothing in the background.
 
     Args:
-        changes: Beats when the orders or the replicas have changed.
+        changes: Signals that the orders or the replicas have changed.
     """
 
     def __init__(

@@ -1,7 +1,8 @@
-"""What a trusted node does for guests, the members that are not trusted: tells them whom to let in, tells the
-ledger what it must know of them, and knows whether they answer.
+"""A trusted node's management of untrusted members.
 
-A guest reads no ledger and is in no gossip. So each node goes by its own link to it, which both sides see to.
+It sends them the list of trusted members, records their addresses and feature levels in the cluster state, and tracks
+their liveness. Untrusted nodes take no part in Raft or gossip, so each trusted node judges liveness by its own link,
+which both ends try to keep open.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ GUESTS = Codec(
 @GUESTS.message("guest.introduce")
 @dataclass(frozen=True, slots=True)
 class Introduce:
-    """These may ask you for what you hold, and nobody else."""
+    """Gives an untrusted node the list of trusted members, the only peers that it may accept."""
 
     epoch: int
     index: int  # of the ledger's entry that made it so, as the sender knows it
@@ -71,7 +72,7 @@ class Introduce:
 @GUESTS.message("guest.introduced")
 @dataclass(frozen=True, slots=True)
 class Introduced:
-    """What the guest goes by now, and has written down."""
+    """The reply to `Introduce`: the version of the member list that the untrusted node has saved and now uses."""
 
     epoch: int
     index: int
@@ -107,15 +108,12 @@ STARTED_WITH = Method(
 
 
 class UntrustedPeers:
-    """One task for the life of the daemon.
+    """The background task that keeps links to untrusted members and sends them the trusted member list.
 
     Args:
-        me: This node.
-        ledger: Knows who is a guest.
-        peers: The links.
-        beat: Tells everybody on this node that something is new.
+        beat: Signals a change to this node's other tasks.
         wait: Returns when something changed in the mesh, or at the given time.
-        note: Told of what happens, as (kind, text).
+        note: Records an event, as (kind, text).
         is_resting: Whether a hosted node is asleep or waking.
     """
 

@@ -23,7 +23,7 @@ PURGE_DELAY_S = 2.0
 
 
 class Freshness:
-    """Confirms one copy with its leader. Concurrent readers share a confirmation.
+    """Confirms with the Raft leader that a local copy is current. Concurrent readers share one confirmation.
 
     Args:
         refresh: Brings the copy up to date. It returns 0, or the copy's age if there is no quorum.

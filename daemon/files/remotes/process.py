@@ -1,4 +1,4 @@
-"""A keeper's side of the child process for one remote. The child runs only while there are requests."""
+"""Runs the child process that contacts one remote (an outside storage bucket), only while there are requests."""
 
 from __future__ import annotations
 
@@ -49,7 +49,10 @@ class _Request:
 
 
 class RemoteProcess:
-    """A `RemoteStore`. A caller may be cancelled at any time: its request keeps its slot until the child answers."""
+    """A `RemoteStore` that forwards its requests to a child process.
+
+    A caller may be cancelled at any time: its request keeps its slot until the child responds.
+    """
 
     def __init__(self, core: NodeCore, job: Message) -> None:
         self._core = core

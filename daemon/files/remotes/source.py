@@ -1,4 +1,4 @@
-"""The mesh's files, as the keeper of a remote reads them."""
+"""Lists and fetches the mesh's chunks for the node that copies them to outside storage."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAMES_PER_TURN = 512
 
 
 class MeshSource:
-    """A `storage.maintenance.remote_copies.Source`."""
+    """Implements `storage.maintenance.remote_copies.Source` with the object index and the chunk replicator."""
 
     def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
         self._core = core

@@ -37,7 +37,7 @@ class Finding:
 
 @dataclass(slots=True)
 class Observation:
-    """One look at the mesh. A problem that is neither found nor unsure is gone."""
+    """The result of evaluating the alert rules once. A problem in neither `found` nor `unsure` counts as gone."""
 
     found: dict[Key, Finding] = field(default_factory=dict)
     unsure: set[Key] = field(default_factory=set)

@@ -1,4 +1,4 @@
-"""What the mesh agreed on, told as events: every node tells the same, whoever asked for it and whoever led."""
+"""Turns applied Raft entries into events, so every node lists the same ones, whichever node proposed them or led."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from mesh.names import NodeId
 
 
 class LedgerEvents:
-    """Makes the copy of the ledger that tells.
+    """Creates a cluster state machine that emits events as it applies entries.
 
     Args:
-        note: Told of each change, as (kind, text).
+        note: Records an event, as (kind, text).
         started_ms: The wall clock when the daemon started.
     """
 

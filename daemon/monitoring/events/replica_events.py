@@ -13,7 +13,7 @@ from scheduler.agent.start_record import problem_of
 
 
 class MemoryKills:
-    """Finds the kills that are new in each round of records. Pure."""
+    """Finds the out-of-memory kills that are new since the previous set of gossip records. No I/O."""
 
     def __init__(self) -> None:
         self._last: dict[int, tuple[int, str]] = {}  # restarts and text, by the replica's assignment index

@@ -32,7 +32,10 @@ class Progress:
 
 
 class Account:
-    """Outlives the export process. Times named `now` are monotonic."""
+    """The delivery counters of one telemetry destination and signal, kept across restarts of the export process.
+
+    Times named `now` are monotonic.
+    """
 
     def __init__(self) -> None:
         self.produced = 0

@@ -45,7 +45,10 @@ def outcome(delivery: Delivery, count: int) -> tuple[int, int, list[int]]:
 
 
 class SendQueue(Generic[T]):
-    """Has at most one batch in flight, which counts against the bounds. A full queue drops its oldest items."""
+    """A bounded queue of telemetry items that drops the oldest when full.
+
+    At most one batch is in flight, and it counts against the bounds.
+    """
 
     def __init__(self, batch_items_max: int, rng: random.Random) -> None:
         self._batch_items_max = batch_items_max

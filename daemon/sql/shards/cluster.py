@@ -45,7 +45,10 @@ ResponseT = TypeVar("ResponseT")
 
 
 class Cluster:
-    """Made between two entries, on a node whose store has had a sharded table."""
+    """One node's view of the SQL shards and the nodes and servers that hold them.
+
+    Construct it only while no log entry is being applied, and after the store has had a sharded table.
+    """
 
     def __init__(self, core: NodeCore, store: SqlitePart[StoreTables], calls: ShardCalls) -> None:
         self._core, self._store, self._calls = core, store, calls

@@ -24,7 +24,7 @@ from cli.db.scripts import statements_in
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, mistake_in
 from cli.db.text_input import stdin_lines
 from cli.options import home_of
-from daemon.sql.query_parts import READERS, Parts
+from daemon.sql.query_parts import READERS, ResultBatcher
 from daemon.sql.sql_session import SqlSession
 from mesh.errors import FreecloudError, RefusedError, UsageError
 
@@ -151,7 +151,7 @@ class _Shell:
                 raise
             return output.fail(refusal)
         self._names = None
-        began, status, table, parts = time.monotonic(), 0, ResultTable(), Parts(READERS)
+        began, status, table, parts = time.monotonic(), 0, ResultTable(), ResultBatcher(READERS)
         try:
             with _cancelled_by_ctrl_c(self._session):
                 for said in self._session.ask(text):

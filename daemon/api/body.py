@@ -6,7 +6,7 @@ from typing import Any
 
 from starlette.requests import Request
 
-from daemon.api.large_bodies import Arrival
+from daemon.api.large_bodies import BodySlot
 from daemon.api.operations import NO, YES, Call
 from daemon.web.validation import (
     parse,
@@ -23,7 +23,7 @@ async def json_of(call: Call, schema: dict[str, Any], *, exact: bool = False) ->
     """
     kib_max, content = call.services.config.limits.api_body_kib, bytearray()
     announced = call.request.headers.get("content-length", "").lstrip("0")  # of which there may be thousands
-    with Arrival(call.bodies, call.principal) as arrival:
+    with BodySlot(call.bodies, call.principal) as arrival:
         await arrival.make_room(int(announced or "0"))
         async for piece in call.request.stream():
             content += piece

@@ -40,7 +40,7 @@ class LargeBodies:
         return self._places.setdefault(principal.token_id, trio.Semaphore(self.limits.api_bodies_per_token))
 
 
-class Arrival:
+class BodySlot:
     """Context manager for reading one request body. A large body takes a slot, which is released on exit."""
 
     def __init__(self, bodies: LargeBodies, principal: Principal) -> None:
@@ -48,7 +48,7 @@ class Arrival:
         self._principal = principal
         self._places: trio.Semaphore | None = None  # of which it has one
 
-    def __enter__(self) -> Arrival:
+    def __enter__(self) -> BodySlot:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from consensus.ledger.ledger import Ledger
-from daemon.cluster.fencing import Standing, beside_another, removed, replaced
+from daemon.cluster.fencing import FencingCheck, beside_another, removed, replaced
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason
 from mesh.names import NodeId
@@ -26,7 +26,7 @@ class EvictionReports:
     """Counts peers' reports that this node was removed or replaced, and stops the node when there are enough."""
 
     def __init__(
-        self, ledger: Ledger, trust: TrustStore, standing: Standing, stop_with: Callable[[FreecloudError], None]
+        self, ledger: Ledger, trust: TrustStore, standing: FencingCheck, stop_with: Callable[[FreecloudError], None]
     ) -> None:
         self._ledger = ledger
         self._trust = trust

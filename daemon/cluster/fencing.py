@@ -18,7 +18,7 @@ from consensus.ledger.boot import Start
 from consensus.ledger.ledger_entries import ChangeMember, RegisterBoot
 from consensus.ledger.records import BootMark, Member, MemberStatus
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.rejoin import SelfPortrait, news
+from daemon.cluster.rejoin import MemberSettings, news
 from daemon.config.home import Home, sync_folder, write_atomically
 from mesh.errors import ExhaustedError, FencedError, OutcomeUnknown, RefusedError, UnavailableError
 from mesh.names import NodeId
@@ -32,7 +32,7 @@ PROPOSE_S = 10.0
 RETRY_AFTER_S = 2.0
 
 
-class Aside(Enum):
+class RaftStatePath(Enum):
     """The paths in the state directory that move to lost+found before a resync. The node's identity is not moved."""
 
     LOG = "log"
@@ -41,7 +41,7 @@ class Aside(Enum):
     BOOT = "boot"
 
 
-class StartOver(Exception):
+class ResyncRequired(Exception):
     """Raised when this node's Raft state is invalid: it moves to lost+found, and the node restarts as a learner.
 
     Args:
@@ -54,11 +54,11 @@ class StartOver(Exception):
         self.is_given_up = is_given_up
 
 
-class NotTrusted(Exception):
+class JoinedAsUntrusted(Exception):
     """Raised when the node has joined as an untrusted member, so that it restarts without Raft or gossip."""
 
 
-class Standing:
+class FencingCheck:
     """Checks against the local cluster state whether this boot is still the node's registered boot.
 
     A lagging cluster state shows an earlier boot, of this directory or of the one it was copied from. So until this
@@ -157,7 +157,7 @@ async def register(
     ledger: Ledger,
     node_id: NodeId,
     start: Start,
-    standing: Standing,
+    standing: FencingCheck,
     *,
     new_store: bool,
     doubt: CloneGuard,
@@ -190,11 +190,11 @@ async def register(
             return
 
 
-def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedError:
+def _what_to_do(error: RefusedError, *, is_alone: bool) -> ResyncRequired | FencedError:
     """Choose the error for a rejected registration. Stale Raft state causes a resync, unless no other voter exists."""
     if error.stable_code in ("fenced.old", "fenced.store"):
         if not is_alone:
-            return StartOver(f"{error.what} ({error.why})")
+            return ResyncRequired(f"{error.what} ({error.why})")
         why, hint = (
             "the Raft log and the boot counter are from different points in time",
             "restore the whole state directory from one backup",
@@ -203,7 +203,7 @@ def _what_to_do(error: RefusedError, *, is_alone: bool) -> StartOver | FencedErr
     return FencedError(error.what, why=error.why, hint=error.hint, code=error.stable_code)
 
 
-async def announce(ledger: Ledger, node_id: NodeId, portrait: SelfPortrait, pulse: ChangeSignal) -> None:
+async def announce(ledger: Ledger, node_id: NodeId, portrait: MemberSettings, pulse: ChangeSignal) -> None:
     """Propose an update of this node's member record if its addresses, settings or feature level have changed."""
     member = ledger.state.members.get(node_id)
     if member is not None and (change := news(member, portrait)) is not None:
@@ -232,7 +232,7 @@ async def _insist(
 
 def forget_beginnings(home: Home) -> None:
     """Delete the empty Raft state that was created before the node learned that it had joined as untrusted."""
-    for part in (Aside.LOG, Aside.SNAPSHOTS, Aside.PARTS):
+    for part in (RaftStatePath.LOG, RaftStatePath.SNAPSHOTS, RaftStatePath.PARTS):
         shutil.rmtree(home.root / part.value)
     home.prepare()
 
@@ -245,7 +245,7 @@ def move_aside(home: Home, stamp: str) -> str:
     folder = home.lost_and_found / stamp
     folder.mkdir(mode=0o700, parents=True)
     sync_folder(home.lost_and_found)
-    for part in Aside:
+    for part in RaftStatePath:
         path = home.root / part.value
         if path.exists():
             path.rename(folder / part.value)

@@ -15,7 +15,7 @@ from consensus.log.disk import NoSpace
 from consensus.replica.epochs import epoch_number, term_in_epoch
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.discovery.address_book import AddressBook, has_moved
-from daemon.cluster.fencing import Standing
+from daemon.cluster.fencing import FencingCheck
 from daemon.cluster.membership import MeshFile, own_shares, save_mesh_file, trusted_peers
 from daemon.config.config import Config, is_loopback
 from daemon.config.home import Home
@@ -60,7 +60,7 @@ class LedgerSync:
         events: EventLog,
         refusals: Refusals,
         pulse: ChangeSignal,
-        standing: Standing,
+        standing: FencingCheck,
         stop_with: Callable[[FreecloudError], None],
         learned: dict[NodeId, str] | None = None,
     ) -> None:

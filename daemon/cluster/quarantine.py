@@ -9,7 +9,7 @@ import shutil
 from pathlib import Path
 
 from consensus.log.disk import disk_failure
-from daemon.cluster.fencing import Aside, move_aside
+from daemon.cluster.fencing import RaftStatePath, move_aside
 from daemon.cluster.membership import load_mesh_file, others_in
 from daemon.config.home import Home
 from mesh.errors import DamagedError
@@ -76,7 +76,7 @@ def _hindrance(home: Home) -> str:
     kept = len(kept_damaged(home))
     if kept >= KEPT_MAX:
         return f"{home.lost_and_found} already holds {kept} damaged Raft states; check the disk and delete them"
-    memory = sum(_size_bytes(home.root / part.value) for part in Aside)
+    memory = sum(_size_bytes(home.root / part.value) for part in RaftStatePath)
     left_free = shutil.disk_usage(home.root).free - memory  # after resyncing a state of the same size
     if _size_bytes(home.lost_and_found) + memory > left_free:
         return (

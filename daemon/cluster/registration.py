@@ -16,10 +16,10 @@ from consensus.ledger.records import Member
 from consensus.log.disk import NoSpace, RealDisk
 from consensus.log.log_store import LogStore
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.fencing import Standing, announce, register
+from daemon.cluster.fencing import FencingCheck, announce, register
 from daemon.cluster.origin import original_place, record_origin
 from daemon.cluster.quarantine import kept_damaged
-from daemon.cluster.rejoin import SelfPortrait, as_admitted, forget_drained
+from daemon.cluster.rejoin import MemberSettings, as_admitted, forget_drained
 from daemon.config.addresses import addresses_at_level
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
@@ -49,7 +49,7 @@ class Registration:
         portrait: The addresses and settings to record once the boot is registered.
     """
 
-    def __init__(self, home: Home, node_id: NodeId, log: LogStore, portrait: SelfPortrait) -> None:
+    def __init__(self, home: Home, node_id: NodeId, log: LogStore, portrait: MemberSettings) -> None:
         self._home = home
         self._portrait = portrait
         self._me = node_id
@@ -62,7 +62,7 @@ class Registration:
         self._damaged = kept_damaged(home)
         self.boot = self.start.boot
         self.doubt = CloneGuard(node_id, doubted=self.start.copied)
-        self.standing = Standing(self.boot)
+        self.standing = FencingCheck(self.boot)
         self._decided = trio.Event()  # set when this boot is registered or is stopping
         self.is_unsure = self.start.copied
         """Whether a clone of this node may be running, because the state directory is a copy or has lost its log.
@@ -136,7 +136,7 @@ class Registration:
         if understood != addresses:
             while _level_of(ledger) < URLS_LEVEL:
                 await pulse.wait_after(pulse.count)
-            await announce(ledger, self._me, SelfPortrait(addresses), pulse)
+            await announce(ledger, self._me, MemberSettings(addresses), pulse)
 
     async def wait(self, ledger: Ledger, waits: Callable[[str], None]) -> None:
         """Wait until this boot is registered or is stopping. The wait is bounded, because there may be no quorum."""

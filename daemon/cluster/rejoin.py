@@ -18,7 +18,7 @@ from mesh.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class SelfPortrait:
+class MemberSettings:
     """The addresses and settings that a boot writes to its member record. Empty fields are not written."""
 
     addresses: tuple[str, ...] = ()
@@ -27,16 +27,16 @@ class SelfPortrait:
     is_back: bool = False  # the node was drained by `freecloud down`, so this boot ends the drain
 
 
-def portrait_of(config: Config, home: Home, mesh_address: str) -> SelfPortrait:
-    return SelfPortrait(own_addresses(config, mesh_address), config.zone, config.labels, home.drained.exists())
+def portrait_of(config: Config, home: Home, mesh_address: str) -> MemberSettings:
+    return MemberSettings(own_addresses(config, mesh_address), config.zone, config.labels, home.drained.exists())
 
 
-def as_admitted(portrait: SelfPortrait) -> SelfPortrait:
+def as_admitted(portrait: MemberSettings) -> MemberSettings:
     """Clear the zone and labels of a node that has just joined, so that they do not override those from its invite."""
     return replace(portrait, zone="", labels=())
 
 
-def news(member: Member, portrait: SelfPortrait) -> ChangeMember | None:
+def news(member: Member, portrait: MemberSettings) -> ChangeMember | None:
     """Return the entry that updates a member record to this boot's settings, or None if nothing has changed."""
     known = dict(member.labels)
     is_back = portrait.is_back and member.status is MemberStatus.DRAINING

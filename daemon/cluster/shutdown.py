@@ -47,7 +47,7 @@ def ending_signals() -> list[signal.Signals]:
     return [signal.SIGTERM, *(each for each in BY_TERMINAL if signal.getsignal(each) is not signal.SIG_IGN)]
 
 
-class Leaving(Enum):
+class ShutdownReason(Enum):
     """The reason for a shutdown, which decides whether apps are stopped and what is announced to the other nodes."""
 
     FOR_GOOD = "for good"  # `down`
@@ -97,15 +97,15 @@ class Shutdown:
         self.servers: list[HttpServer] = []
         """The API and S3 servers."""
 
-    async def say_goodbye(self, leaving: Leaving) -> None:
+    async def say_goodbye(self, leaving: ShutdownReason) -> None:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
-        if leaving is not Leaving.FOR_A_MOMENT:
+        if leaving is not ShutdownReason.FOR_A_MOMENT:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
         with trio.move_on_after(SHUTDOWN_S):
-            if leaving is Leaving.FOR_GOOD:
+            if leaving is ShutdownReason.FOR_GOOD:
                 await trio.to_thread.run_sync(self._groups.release)
                 await self._gossip.leave(deadline_in(SHUTDOWN_S))
-            elif leaving is Leaving.FOR_A_MOMENT:
+            elif leaving is ShutdownReason.FOR_A_MOMENT:
                 self._gossip.announce_away(wall_ms() + RESTART_MS)
                 await self._gossip.told(deadline_in(ANNOUNCE_S))
                 await self._hand_over()

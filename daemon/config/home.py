@@ -284,7 +284,7 @@ def write_atomically(path: Path, content: bytes, mode: int = 0o600) -> None:
         raise disk_failure(error, "write", str(path)) from error
 
 
-class KeptNames:
+class NameListFile:
     """A short list of names stored in a file, one per line, and replaced atomically."""
 
     def __init__(self, path: Path) -> None:

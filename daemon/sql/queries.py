@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from daemon.documents.database import QueryResult
-from daemon.sql.query_parts import READERS, Parts, Readers
+from daemon.sql.query_parts import READERS, Readers, ResultBatcher
 from mesh.dataclass import dataclass
 from mesh.errors import UnavailableError
 from mesh.http.streams import SocketByteStream
@@ -64,7 +64,7 @@ async def carry_out(
             await client.script(query.text)
         else:
             await client.query(query.text, query.parameters)
-        parts = Parts(READERS if readers is None else readers)
+        parts = ResultBatcher(READERS if readers is None else readers)
         last = None
         while (piece := await client.next()) is not None:
             if isinstance(piece, Columns):

@@ -22,7 +22,7 @@ Readers = Mapping[int, Callable[[str], JsonValue]]
 Piece = Columns | TextRows | Done | ServerNotice | CopiedRow
 
 
-class Parts:
+class ResultBatcher:
     """Collects the server's columns, rows, notices and command tags into `QueryResult` batches."""
 
     def __init__(self, readers: Readers) -> None:

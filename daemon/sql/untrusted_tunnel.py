@@ -1,7 +1,7 @@
 """A hosted node's end of the database tunnel: a loopback port whose connections lead to a trusted node's SQL port.
 
 The client's startup message is the tunnel's header, so a refusal arrives before any byte is relayed and the next
-trusted node can be tried. `daemon.sql.tunnel_landing` is the other end, and decides who may log in.
+trusted node can be tried. `daemon.sql.tunnel_server` is the other end, and decides who may log in.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from math import inf
 
 import trio
 
-from daemon.config.home import SQL_PORT, Home, KeptNames
+from daemon.config.home import SQL_PORT, Home, NameListFile
 from mesh.errors import FailedError, FreecloudError, UnavailableError, UsageError
 from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, join_streams
 from mesh.names import NodeId
@@ -50,12 +50,12 @@ CANCEL_REQUEST = struct.pack("!ii", 16, 80877102)
 """Followed by the process id and the secret key of a session."""
 
 
-class GuestTunnel:
+class UntrustedTunnel:
     """Serves the port in replicas' DATABASE_URL. Replicas outlive the daemon, so a restart binds the same port."""
 
     def __init__(self, peers: Peers, home: Home) -> None:
         self._peers = peers
-        kept = KeptNames(home.root / PORT_FILE)
+        kept = NameListFile(home.root / PORT_FILE)
         self._listener = _listen([int(word) for word in kept.read() if word.isascii() and word.isdigit()])
         self.port: int = self._listener.getsockname()[1]
         kept.write([str(self.port)])

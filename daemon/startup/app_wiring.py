@@ -53,8 +53,8 @@ from daemon.sql.shards.calls import ShardCalls
 from daemon.sql.shards.service import Shards
 from daemon.sql.sql_access import SQL_TLS, here, owners_password
 from daemon.sql.sql_salt import SqlSalt
-from daemon.sql.tunnel_landing import TunnelLanding
-from daemon.startup.mesh_side import MeshSide
+from daemon.sql.tunnel_server import TunnelServer
+from daemon.startup.mesh_components import MeshComponents
 from daemon.startup.storage_wiring import StorageServices
 from daemon.startup.tracing import follow_destinations
 from mesh.http.asgi import serve_asgi
@@ -89,7 +89,7 @@ READMISSION_S = 10.0
 class AppServices:
     """The app, file, SQL and API services of one boot. They are idle until `start_apps` and `start_api` are called."""
 
-    def __init__(self, mesh: MeshSide, confinement: Confinement) -> None:
+    def __init__(self, mesh: MeshComponents, confinement: Confinement) -> None:
         self._mesh = mesh
         self._me = mesh.identity.node_id
         self._confinement = confinement
@@ -349,7 +349,7 @@ class AppServices:
         self._instances = Instances(mesh.ledger, mesh.store, mesh.secrets)
         password = owners_password(mesh.identity)
         secrets = DatabaseSecrets(mesh.store_key, password, salt.value, salt.keep, pem, self._instances.send_urls)
-        TunnelLanding(mesh.ledger, mesh.server, mesh.listeners.sql)
+        TunnelServer(mesh.ledger, mesh.server, mesh.listeners.sql)
         locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
         calls = self._shard_calls = ShardCalls(self._me, mesh.home.shards, mesh.shards_key, mesh.peers, mesh.server)
         return Database(listeners, mesh.ledger, mesh.store, locks, calls, secrets, mesh.config.limits, mesh.events.add)
@@ -453,7 +453,7 @@ class AppServices:
         tasks.start("alerts", self._alerts.run)
         tasks.start("backups", self._backups.run)
 
-    def _make_services(self, mesh: MeshSide) -> Services:
+    def _make_services(self, mesh: MeshComponents) -> Services:
         return Services(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
             gossip=mesh.gossip,

@@ -31,7 +31,7 @@ from daemon.base.clock import wall_ms
 from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.discovery.relocation import AddressChanged, watch_addresses
 from daemon.cluster.eviction import EvictionReports
-from daemon.cluster.fencing import NotTrusted
+from daemon.cluster.fencing import JoinedAsUntrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
 from daemon.cluster.join_handler import JoinHandler, secret_handler
 from daemon.cluster.joining import belong, identity_of, renamed_notice
@@ -39,7 +39,7 @@ from daemon.cluster.ledger_sync import LedgerSync
 from daemon.cluster.membership import MeshFile, others_in, trusted_peers
 from daemon.cluster.registration import MEMORY_GONE, Registration
 from daemon.cluster.rejoin import portrait_of
-from daemon.cluster.shutdown import Leaving, ending_signals, signalled
+from daemon.cluster.shutdown import ShutdownReason, ending_signals, signalled
 from daemon.cluster.views import MemberViews, group_facts, with_names
 from daemon.cluster.webrtc import make_webrtc
 from daemon.config.addresses import own_addresses
@@ -98,7 +98,7 @@ class Node:
         self._pulse = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
-        self._leaving = Leaving.FOR_GOOD
+        self._leaving = ShutdownReason.FOR_GOOD
         self._failure: FreecloudError | None = None
         self.identity = identity_of(home, config.passphrase)
 
@@ -166,7 +166,7 @@ class Node:
             self._log.close()
             self._index.rest()
             self._store.rest()
-            raise NotTrusted
+            raise JoinedAsUntrusted
         await trio.to_thread.run_sync(keep_addresses, self._config, home, self._listeners.addresses)
         if self._registration.hear(self._belongs.members if self._belongs else ()) and not self._story:
             self._story.append(MEMORY_GONE)
@@ -385,9 +385,9 @@ class Node:
             nursery.start_soon(self._find_confinement)
             await trio.to_thread.run_sync(importlib.import_module, "daemon.startup.app_wiring")
         from daemon.startup.app_wiring import AppServices
-        from daemon.startup.mesh_side import MeshSide
+        from daemon.startup.mesh_components import MeshComponents
 
-        mesh = MeshSide(
+        mesh = MeshComponents(
             config=self._config,
             home=self._home,
             identity=self.identity,
@@ -449,7 +449,7 @@ class Node:
     def _stop_with(self, error: FreecloudError) -> None:
         """Stop the node and make `run` raise `error`. Only the first error is kept."""
         self._failure = self._failure or error
-        self._leaving = Leaving.FENCED if isinstance(self._failure, FencedError) else Leaving.FOR_A_MOMENT
+        self._leaving = ShutdownReason.FENCED if isinstance(self._failure, FencedError) else ShutdownReason.FOR_A_MOMENT
         self._end()
 
     def _end(self) -> None:
@@ -460,7 +460,7 @@ class Node:
         with trio.open_signal_receiver(*ending_signals()) as signals:
             async for _ in signals:
                 if self._failure is None or isinstance(self._failure, AddressChanged):
-                    self._failure, self._leaving = None, Leaving.FOR_A_MOMENT
+                    self._failure, self._leaving = None, ShutdownReason.FOR_A_MOMENT
                 if not self._stop.is_set():
                     assignments = self._ledger.state.assignments.values()
                     say(signalled(sum(one.node == self.identity.node_id for one in assignments)))

@@ -17,7 +17,7 @@ from daemon.base.clock import wall_ms, when
 from daemon.cluster.membership import LIED
 from daemon.cluster.views import with_names
 from daemon.cluster.voters_clock import VotersClock
-from daemon.config.home import Home, KeptNames
+from daemon.config.home import Home, NameListFile
 from daemon.config.limits import NodeLimits
 from daemon.secrets.bucket_keys import SealedBucketKeys
 from daemon.secrets.sealed_secrets import SealedSecrets
@@ -103,7 +103,7 @@ class StorageServices:
         self.files = Files(ledger, indexes, keys, self._objects, uploads, boottime=boottime)
         clock = VotersClock(me, ledger, peers, wall_ms)
         self.expirer = Expirer(self.files, ledger, clock.now_ms, jobs, note, boottime=boottime)
-        self.rekey = Rekey(self.files, ledger, keys, jobs, note, KeptNames(home.rekey))
+        self.rekey = Rekey(self.files, ledger, keys, jobs, note, NameListFile(home.rekey))
         throttle = Throttle(limits.files_repair_mib_per_second * MIB)
         self.upkeep = self._make_upkeep(uploads, throttle, pulse, jobs)
         self.census = self._make_census(peers, jobs)

@@ -10,7 +10,14 @@ from consensus.groups import SLOTS
 from consensus.log.disk import is_disk_failure
 from daemon.base.clock import wall_ms
 from daemon.cluster.discovery.relocation import run_at_present_address
-from daemon.cluster.fencing import NotTrusted, StartOver, check_not_removed, forget_beginnings, keep_in_mind, move_aside
+from daemon.cluster.fencing import (
+    JoinedAsUntrusted,
+    ResyncRequired,
+    check_not_removed,
+    forget_beginnings,
+    keep_in_mind,
+    move_aside,
+)
 from daemon.cluster.joining import check_home, with_matching_passphrase
 from daemon.cluster.membership import guest_in, others_in
 from daemon.cluster.quarantine import MEMORY_DAMAGED, give_up
@@ -99,14 +106,14 @@ async def _live_and_learn(config: Config, home: Home, ready: Ready) -> None:
         began = time.monotonic()
         try:
             return await _live(config, home, ready, learned, story or mended)
-        except StartOver as error:
+        except ResyncRequired as error:
             if story and not error.is_given_up:
                 break
             moved = move_aside(home, f"{wall_ms()}.{number}")
             told = f"{error}: this node's Raft state was moved to {moved}, and the node resyncs from the mesh"
             say(told)
             story = story or told  # keep the first notice: later states held only data copied from peers
-        except NotTrusted:
+        except JoinedAsUntrusted:
             pass  # restart as an untrusted node
         except DamagedError as error:
             if error.stable_code == PART_DAMAGED and len(damaged) < FILES_MAX:
@@ -159,10 +166,10 @@ async def _live(config: Config, home: Home, ready: Ready, learned: dict[NodeId, 
             raise FailedError(what, why=why, hint="restore or mount it, then start the node again") from group
         errors = leaves_of(group)
         for leaf in errors:
-            if isinstance(leaf, StartOver):
+            if isinstance(leaf, ResyncRequired):
                 raise leaf from group
             if isinstance(leaf, FencedError) and leaf.stable_code == "fenced.diverged":
-                raise StartOver(f"{leaf.what} ({leaf.why})", is_given_up=True) from group
+                raise ResyncRequired(f"{leaf.what} ({leaf.why})", is_given_up=True) from group
         for leaf in errors:
             if isinstance(leaf, FreecloudError) or is_disk_failure(leaf):
                 raise leaf from group

@@ -18,7 +18,7 @@ from daemon.edge.hosted.variables import (
     encode_variable,
 )
 from daemon.providers.source import given_source, https_url
-from daemon.sql.tunnel_landing import user_in
+from daemon.sql.tunnel_server import user_in
 from mesh.errors import UpgradeNeeded, UsageError
 from mesh.names import MeshId
 from mesh.security.identity import certificate_of_seed, pack_certificate

@@ -24,7 +24,7 @@ from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, Member
 from consensus.proposals.read_indexes import PROMISING
-from daemon.cluster.rejoin import SelfPortrait, news
+from daemon.cluster.rejoin import MemberSettings, news
 from mesh import errors
 from mesh.names import NodeId
 from tests.earlier import BEFORE_FILES, Beside, unpack
@@ -191,7 +191,7 @@ class NewNode(Node):
         """And then tell the ledger what this program can do, as `daemon.cluster.registration` does."""
         super()._register()
         me = self.state.active_members().get(self._me)
-        if me is not None and self._is_named and not self._is_telling and (change := news(me, SelfPortrait())):
+        if me is not None and self._is_named and not self._is_telling and (change := news(me, MemberSettings())):
             self._is_telling = True
             self.propose(change, REGISTER_S, lambda answer: setattr(self, "_is_telling", False))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from daemon.config.home import Home, KeptNames
+from daemon.config.home import Home, NameListFile
 from daemon.edge.hosted import LIST_FILE
 from daemon.edge.hosted.variables import decode_members
 from daemon.edge.untrusted.peers import STARTED_WITH, AskStartedWith, StartedWith
@@ -14,7 +14,7 @@ class Hosting:
     """Reports the member list that this container started with, and stops dialling once another one replaces it."""
 
     def __init__(self, home: Home, server: RpcServer) -> None:
-        listed = decode_members("".join(KeptNames(home.root / LIST_FILE).read()))
+        listed = decode_members("".join(NameListFile(home.root / LIST_FILE).read()))
         self._started_with = StartedWith(tuple(member.node_id for member in listed.members))
         self.is_replaced = self._was_asked = False
         server.register(STARTED_WITH, self._answer)

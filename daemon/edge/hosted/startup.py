@@ -11,7 +11,7 @@ from consensus.ledger.records import Member, MemberStatus
 from daemon.cluster.joining import with_matching_passphrase
 from daemon.cluster.membership import NOT_TOLD, MeshFile, load_mesh_file, save_mesh_file
 from daemon.config.config import Config, load_config
-from daemon.config.home import Home, KeptNames
+from daemon.config.home import Home, NameListFile
 from daemon.edge.hosted import IDENTITY, LIST_FILE, MEMBERS, UNKNOWN_URL
 from daemon.edge.hosted.variables import (
     HINTS,
@@ -91,7 +91,7 @@ class HostedStart:
         """Write the key and the members. Keep the members that an earlier start learnt, unless the variable changed."""
         with suppress(FileExistsError):  # `check_home` has found it to be this key
             create_identity(home.identity, passphrase, self.identity.seed)
-        kept, value = KeptNames(home.root / LIST_FILE), encode_variable(self.listed)
+        kept, value = NameListFile(home.root / LIST_FILE), encode_variable(self.listed)
         with suppress(DamagedError):  # the file is written again
             if list(kept.read()) == [value] and load_mesh_file(home) is not None:
                 return

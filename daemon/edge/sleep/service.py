@@ -18,7 +18,7 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.views import MemberViews
 from daemon.config.limits import NodeLimits
 from daemon.edge.untrusted.remote_apps import RemoteApps
-from daemon.edge.untrusted.reports import Pace
+from daemon.edge.untrusted.reports import TokenBucket
 from gossip.members import MemberState
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
@@ -48,7 +48,7 @@ class Sleeper:
         self.activity: Activity | None = None
         self.link_at: float | None = None  # when the link opened that `activity` is about
         self.asking = trio.CancelScope()
-        self.pace = Pace(ANSWERS_BURST, ANSWER_EVERY_S)
+        self.pace = TokenBucket(ANSWERS_BURST, ANSWER_EVERY_S)
         self.is_proposing = False
 
 

@@ -22,7 +22,7 @@ from consensus.ledger.ledger_sleep import (
     StartWaking,
 )
 from daemon.edge.sleep.activity import Activity
-from daemon.edge.untrusted.reports import Pace
+from daemon.edge.untrusted.reports import TokenBucket
 from mesh.backoff import delay_s
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
@@ -90,7 +90,7 @@ class Waker:
         self._failures = 0
         self._retry_at = -inf
         self._phase_at = self._idle_at = self._silent_at = self._counted_at = self._sleep_at = -inf
-        self._pace = Pace(SLEEPS_BURST, SLEEP_EVERY_S)
+        self._pace = TokenBucket(SLEEPS_BURST, SLEEP_EVERY_S)
         self._timers: list[float] = []
 
     def demand(self, now: float, reason: str, *, is_forced: bool = False) -> bool:

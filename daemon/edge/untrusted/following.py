@@ -9,7 +9,7 @@ import trio
 
 from daemon.base.changes import ChangeSignal
 from daemon.edge.untrusted.order_sender import OrderSender
-from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Pace, Report, check_report
+from daemon.edge.untrusted.reports import AWAIT_REPORT, HOLD_S, AwaitReport, Liveness, Report, TokenBucket, check_report
 from mesh.backoff import Backoff
 from mesh.errors import FreecloudError, ProtocolError, UnavailableError
 from mesh.names import NodeId
@@ -55,7 +55,7 @@ class Follower:
         self._on_change = on_change
         self._warn = warn
         self._warned: set[str] = set()
-        self._pace = Pace(REPORTS_BURST, REPORT_EVERY_S)
+        self._pace = TokenBucket(REPORTS_BURST, REPORT_EVERY_S)
         self._changes = ChangeSignal()
         self._check_orders = trio.Event()
         self._attempt = trio.CancelScope()
@@ -137,7 +137,7 @@ class Follower:
 
     async def _keep_ordered(self) -> None:
         """Offer orders whenever the report names others. That also repairs a node that was restarted or wiped."""
-        pace = Pace(OFFERS_BURST, OFFER_EVERY_S)
+        pace = TokenBucket(OFFERS_BURST, OFFER_EVERY_S)
         while True:
             await self._check_orders.wait()
             self._check_orders = trio.Event()

@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.shutdown import SHUTDOWN_S, Leaving
+from daemon.cluster.shutdown import SHUTDOWN_S, ShutdownReason
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.config.serving_limits import for_archives, for_replicas
@@ -23,7 +23,7 @@ from daemon.edge.untrusted.own_report import OwnReport
 from daemon.edge.untrusted.reports import AWAIT_REPORT, Presence
 from daemon.local.confinement import Confinement, find_confinement
 from daemon.sql.replica_secrets import replica_variables
-from daemon.sql.untrusted_tunnel import GuestTunnel
+from daemon.sql.untrusted_tunnel import UntrustedTunnel
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
@@ -74,7 +74,7 @@ class LocalApps:
         self._peers = peers
         self._server = server
         self._note = note
-        self._sql = GuestTunnel(peers, home) if config.hosted else None
+        self._sql = UntrustedTunnel(peers, home) if config.hosted else None
         sql_port = self._sql.port if self._sql else 0
         self._runner_config = RunnerConfig(
             self._me, name, config.zone, sql_port, for_replicas(config.limits), drain_s=config.limits.http_answer_s
@@ -162,15 +162,15 @@ class LocalApps:
             task_status.started()
             await self._collect_bundles()
 
-    async def leave(self, leaving: Leaving) -> None:
+    async def leave(self, leaving: ShutdownReason) -> None:
         """Stop the replicas unless the daemon is only restarting, and tell the trusted nodes."""
         if self._runner is None or self._report is None or self.confinement is None:
             return
         deadline = trio.current_time() + SHUTDOWN_S
-        if leaving is Leaving.FOR_GOOD or (leaving is Leaving.FOR_A_MOMENT and self._held.plans):
-            presence = Presence.SHUT_DOWN if leaving is Leaving.FOR_GOOD else Presence.RESTARTING
+        if leaving is ShutdownReason.FOR_GOOD or (leaving is ShutdownReason.FOR_A_MOMENT and self._held.plans):
+            presence = Presence.SHUT_DOWN if leaving is ShutdownReason.FOR_GOOD else Presence.RESTARTING
             await self._report.say_goodbye(presence, is_linked=bool(self._peers.linked()))
-        if leaving is not Leaving.FOR_A_MOMENT:
+        if leaving is not ShutdownReason.FOR_A_MOMENT:
             await self._runner.stop_all(deadline=deadline)
             self._held.forget_secrets()
             await trio.to_thread.run_sync(self.confinement.groups.release)

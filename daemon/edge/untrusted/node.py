@@ -20,7 +20,7 @@ from daemon.base.clock import wall_ms
 from daemon.cluster.fencing import beside_another, removed
 from daemon.cluster.joining import identity_of
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
-from daemon.cluster.shutdown import DRAIN_S, Leaving, ending_signals
+from daemon.cluster.shutdown import DRAIN_S, ShutdownReason, ending_signals
 from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
@@ -120,7 +120,7 @@ class UntrustedNode:
         self._gateway: UntrustedGateway | None = None
         hosting = self._hosting
         self._idle = IdleWatch(self._peers, server, self._usage, lambda: hosting.is_replaced) if hosting else None
-        self._leaving = Leaving.FOR_GOOD
+        self._leaving = ShutdownReason.FOR_GOOD
         self._let_in(known)
 
     async def run(self) -> None:
@@ -160,7 +160,7 @@ class UntrustedNode:
             if self._idle is not None:
                 nursery.start_soon(self._idle.run)
             await self._stop.wait()
-            await self._apps.leave(self._leaving if self._failure is None else Leaving.FENCED)
+            await self._apps.leave(self._leaving if self._failure is None else ShutdownReason.FENCED)
             if gateway is not None:
                 await gateway.drain()
             else:
@@ -263,7 +263,7 @@ class UntrustedNode:
     async def _watch_signals(self) -> None:
         with trio.open_signal_receiver(*ending_signals()) as signals:
             async for _ in signals:
-                self._leaving = Leaving.FOR_A_MOMENT
+                self._leaving = ShutdownReason.FOR_A_MOMENT
                 say("stopping")
                 self._stop.set()
 

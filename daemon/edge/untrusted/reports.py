@@ -179,7 +179,7 @@ class Liveness:
             self.state, self.since, self.down_at = state, now, down_at
 
 
-class Pace:
+class TokenBucket:
     """A token bucket that limits how often one node can make this one do something."""
 
     def __init__(self, burst: int, every_s: float) -> None:

@@ -24,7 +24,7 @@ from consensus.ledger.ledger_entries import (
 from consensus.ledger.ledger_facts import Context, Facts
 from consensus.ledger.ledger_state import LedgerState, is_done
 from consensus.ledger.records import App, ReleaseState
-from daemon.cluster.known_levels import KnownLevels
+from daemon.cluster.level_check import LevelCheckedState
 from mesh.names import NodeId
 
 
@@ -44,7 +44,7 @@ class LedgerEvents:
 
     def new_state(self, parts: Iterable[Part]) -> LedgerState:
         """For `Ledger`."""
-        return _ToldState(parts, self._tell)
+        return _EventEmittingState(parts, self._tell)
 
     def begin(self) -> None:
         """Tell from now on: what was agreed on before this start is no news."""
@@ -61,7 +61,7 @@ class LedgerEvents:
 TOLD = frozenset({Admit, MarkOut, MarkBack, OpenEpoch, PutRelease, SetApp, ScaleApp, RemoveApp, Assign, Unassign})
 
 
-class _ToldState(KnownLevels):
+class _EventEmittingState(LevelCheckedState):
     def __init__(self, parts: Iterable[Part], tell: Callable[[Context, str, str], None]) -> None:
         super().__init__(parts=parts)
         self._tell = tell

@@ -11,7 +11,7 @@ from consensus.ledger.ledger import Ledger
 from consensus.ledger.records import BootMark, MeshRecord
 from consensus.proposals.outcomes import Quorum
 from daemon.cluster.eviction import EvictionReports
-from daemon.cluster.fencing import Standing
+from daemon.cluster.fencing import FencingCheck
 from mesh.errors import FreecloudError
 from mesh.link.close_reason import LastWord, Reason
 from mesh.names import MeshId, NodeId
@@ -41,7 +41,7 @@ class Heard:
 
     def __init__(self, names: str, *, voters: str, untrusted: str = "", mesh: bool = True) -> None:
         self.ended: list[str] = []
-        self.standing = Standing(BootMark(b"s" * 16, 1, b"n" * 8))
+        self.standing = FencingCheck(BootMark(b"s" * 16, 1, b"n" * 8))
         peers = [TrustedPeer(NodeId(name), b"", name.encode(), name, name not in untrusted, True) for name in names]
         facts = Facts(tuple(NodeId(name) for name in voters))
         if not mesh:

@@ -6,7 +6,7 @@ import pytest
 
 from consensus.ledger.ledger_entries import ChangeMember, RaiseFeatureLevel, Refused
 from consensus.ledger.ledger_state import LedgerState, is_done
-from daemon.cluster import known_levels
+from daemon.cluster import level_check
 from daemon.monitoring.events.ledger_events import LedgerEvents
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import UpgradeNeeded
@@ -40,7 +40,7 @@ def test_a_level_that_is_refused_stops_nobody() -> None:
 
 
 def test_it_stops_at_the_beginning_of_a_mesh_that_a_newer_program_made(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(known_levels, "FEATURE_LEVEL", 0)
+    monkeypatch.setattr(level_check, "FEATURE_LEVEL", 0)
     state = of_a_daemon()
     with pytest.raises(UpgradeNeeded):
         Script(state)

@@ -13,7 +13,7 @@ import pytest
 
 from consensus.fsm.encrypted_sqlite import damaged
 from consensus.groups import SLOTS
-from daemon.cluster.fencing import StartOver
+from daemon.cluster.fencing import ResyncRequired
 from daemon.config.config import Config
 from daemon.config.home import Home
 from daemon.local.ready import Ready
@@ -50,7 +50,7 @@ def lived(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
 
 
 async def test_an_old_memory_is_moved_aside_once_and_told(lived: Callable[..., list[str]], tmp_path: Path) -> None:
-    stories = lived(StartOver("it is old"), None)
+    stories = lived(ResyncRequired("it is old"), None)
     await run_node(Config(home=tmp_path / "h", name="n1"))
     first, second = stories
     assert (first, second.startswith("it is old")) == ("", True)
@@ -58,7 +58,7 @@ async def test_an_old_memory_is_moved_aside_once_and_told(lived: Callable[..., l
 
 
 async def test_a_memory_that_is_refused_anew_has_a_double(lived: Callable[..., list[str]], tmp_path: Path) -> None:
-    lived(StartOver("it is old"))
+    lived(ResyncRequired("it is old"))
     with pytest.raises(FencedError, match="rejected repeatedly"):
         await run_node(Config(home=tmp_path / "h", name="n1"))
 
@@ -66,14 +66,14 @@ async def test_a_memory_that_is_refused_anew_has_a_double(lived: Callable[..., l
 async def test_what_was_learnt_from_one_left_behind_is_learnt_again(
     lived: Callable[..., list[str]], tmp_path: Path
 ) -> None:
-    given_up = StartOver("it belongs to an epoch that was given up", is_given_up=True)
-    stories = lived(StartOver("it is old"), given_up, given_up, None)
+    given_up = ResyncRequired("it belongs to an epoch that was given up", is_given_up=True)
+    stories = lived(ResyncRequired("it is old"), given_up, given_up, None)
     await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == 4
 
 
 async def test_not_for_ever(lived: Callable[..., list[str]], tmp_path: Path) -> None:
-    stories = lived(StartOver("given up", is_given_up=True))
+    stories = lived(ResyncRequired("given up", is_given_up=True))
     with pytest.raises(FencedError):
         await run_node(Config(home=tmp_path / "h", name="n1"))
     assert len(stories) == LIVES_MAX

@@ -18,7 +18,7 @@ from consensus.ledger.records import BootMark, Member
 from consensus.log.log_store import LogStore
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.registration import Registration
-from daemon.cluster.rejoin import SelfPortrait
+from daemon.cluster.rejoin import MemberSettings
 from daemon.config.home import Home
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
@@ -47,7 +47,7 @@ async def test_an_emptied_home_registers_again_when_its_twin_was_named_and_is_go
     home = Home(tmp_path)
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=True))
-    registration = Registration(home, member(1).node_id, log, SelfPortrait())
+    registration = Registration(home, member(1).node_id, log, MemberSettings())
     ledger = TakenByATwin(registration, times=2)
     errors: list[FreecloudError] = []
     await registration.run(cast(Ledger, cast(Any, ledger)), ChangeSignal(), errors.append)
@@ -72,7 +72,7 @@ async def test_a_start_counts_as_registered_until_its_copy_of_the_ledger_names_i
     home = Home(tmp_path)
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=True))
-    registration = Registration(home, member(1).node_id, log, SelfPortrait())
+    registration = Registration(home, member(1).node_id, log, MemberSettings())
     ledger, standing = NamesItLater(), registration.standing
     async with trio.open_nursery() as nursery:
         assert not standing.is_registered
@@ -108,7 +108,7 @@ async def test_a_moved_home_votes_as_soon_as_it_is_named_even_on_where_it_listen
     home = Home(tmp_path)
     home.prepare()
     log = cast(LogStore, SimpleNamespace(store_id=b"s" * 16, created=False))
-    registration = Registration(home, member(1).node_id, log, SelfPortrait(("192.0.2.7:6700",)))
+    registration = Registration(home, member(1).node_id, log, MemberSettings(("192.0.2.7:6700",)))
     registration.doubt.doubted = True
     ledger = NeedsTheVote(registration, {member(1).node_id: member(1)})
     errors: list[FreecloudError] = []

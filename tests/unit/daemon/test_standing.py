@@ -16,7 +16,7 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import BootMark, MemberStatus
 from consensus.proposals.outcomes import Quorum
 from daemon.base.changes import ChangeSignal
-from daemon.cluster.fencing import Standing, StartOver, beside_another, register
+from daemon.cluster.fencing import FencingCheck, ResyncRequired, beside_another, register
 from mesh.errors import ExhaustedError, FencedError, FreecloudError, NoQuorumError, OutcomeUnknown, RefusedError
 from mesh.names import NodeId
 from tests.unit.consensus.test_ledger_state import member
@@ -35,7 +35,7 @@ class Answers:
         self.voters = (ME, NodeId("other"))
         self.is_leader = False
         self.doubt = CloneGuard(ME, doubted=START.copied)
-        self.standing = Standing(BOOT)
+        self.standing = FencingCheck(BOOT)
         self.on_answer: Callable[[], None] = lambda: None
         self._answers = list(answers)
 
@@ -71,7 +71,7 @@ async def test_a_start_that_finds_too_much_waiting_for_the_ledger_waits_and_the_
 
 async def test_an_old_memory_starts_over_and_a_clone_ends() -> None:
     for code in ("fenced.old", "fenced.store"):
-        with pytest.raises(StartOver):
+        with pytest.raises(ResyncRequired):
             await Answers(RefusedError("no", code=code)).register()
     with pytest.raises(FencedError, match="running already"):
         await Answers(RefusedError("n1 is running already", code="fenced.clone")).register()
@@ -129,7 +129,7 @@ EMPTIED = BootMark(b"e" * 16, 1, b"thirdone")
 def test_a_copy_of_the_ledger_that_lags_fences_nobody(known: BootMark) -> None:
     """An old copy of a home pulls the ledger before it is registered, and so does a home that was emptied twice."""
     for relearn in (True, False):
-        standing = Standing(BOOT)
+        standing = FencingCheck(BOOT)
         assert standing.judge(None) is None
         assert standing.judge(replace(member(1), boot=known, relearn=relearn)) is None
         assert standing.judge(replace(member(1), boot=BOOT)) is None
@@ -137,12 +137,12 @@ def test_a_copy_of_the_ledger_that_lags_fences_nobody(known: BootMark) -> None:
 
 @pytest.mark.parametrize("known", [NEWER, EMPTIED], ids=["later", "other-store"])
 def test_a_start_that_the_ledger_has_named_ends_when_another_takes_its_place(known: BootMark) -> None:
-    standing = Standing(BOOT)
+    standing = FencingCheck(BOOT)
     assert standing.judge(replace(member(1), boot=BOOT)) is None
     told = standing.judge(replace(member(1), boot=known, relearn=True))
     assert told is not None and told.stable_code == "fenced.clone"
 
 
 def test_a_removed_node_is_told_so_before_it_is_registered() -> None:
-    told = Standing(BOOT).judge(replace(member(1), status=MemberStatus.REMOVED))
+    told = FencingCheck(BOOT).judge(replace(member(1), status=MemberStatus.REMOVED))
     assert told is not None and told.stable_code == "fenced.removed"

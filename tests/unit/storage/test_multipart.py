@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from daemon.config.home import KeptNames
+from daemon.config.home import NameListFile
 from mesh.errors import ConflictError, MissingError, OutcomeUnknown, RefusedError, UnavailableError, UsageError
 from mesh.job import Jobs
 from storage.chunks.chunks import CHUNK_BYTES
@@ -225,7 +225,7 @@ async def test_a_condition_is_decided_by_the_index_and_leaves_the_upload(tmp_pat
 async def test_a_key_rotation_leaves_nothing_under_the_old_key(tmp_path: Path, when: str) -> None:
     store = await store_in(tmp_path)
     ledger: Any = store.ledger
-    rekey = Rekey(store.files, ledger, store.keys, Jobs(), lambda kind, text: None, KeptNames(tmp_path / "rekey"))
+    rekey = Rekey(store.files, ledger, store.keys, Jobs(), lambda kind, text: None, NameListFile(tmp_path / "rekey"))
     name = await store.start(WHOLE)
     if when != "before the commit":
         store.rotate()

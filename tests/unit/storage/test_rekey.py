@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from daemon.config.home import KeptNames
+from daemon.config.home import NameListFile
 from mesh.errors import UnavailableError
 from mesh.job import Jobs
 from storage.index.index_entries import FIRST_KEY
@@ -33,7 +33,7 @@ class Place:
     def start(self) -> Rekey:
         """The work as the next start of the daemon has it."""
         ledger: Any = self.ledger
-        kept = KeptNames(self.folder / "rekey")
+        kept = NameListFile(self.folder / "rekey")
         return Rekey(self.files, ledger, self.keys, self.jobs, lambda kind, text: self.notes.append(kind), kept)
 
     @property

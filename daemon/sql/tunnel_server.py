@@ -92,7 +92,7 @@ class _Session:
         await self.stream.aclose()
 
 
-class TunnelLanding:
+class TunnelServer:
     """Answers database tunnels.
 
     Args:

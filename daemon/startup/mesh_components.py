@@ -29,7 +29,7 @@ from query.store.tables import StoreTables
 
 
 @dataclass(frozen=True, slots=True)
-class MeshSide:
+class MeshComponents:
     """The networking, gossip and Raft components of one boot, which `Node` passes to `AppServices`."""
 
     config: Config

@@ -18,7 +18,7 @@ from daemon.version import FEATURE_LEVEL
 from mesh.errors import UpgradeNeeded
 
 
-class KnownLevels(LedgerState):
+class LevelCheckedState(LedgerState):
     """A cluster state that rejects feature levels above the one that this version supports.
 
     For such a level, `apply`, `check` and `restore` raise UpgradeNeeded and change nothing.

@@ -45,7 +45,7 @@ CONVERSATION_CALLS_MAX = 256
 
 
 class PushPullState:
-    """The local gossip state of all members, including this node, as digests and `MemberFacts` for push-pull."""
+    """This node's knowledge of every member (liveness and signed metadata), in the form that push-pull exchanges."""
 
     def __init__(self, members: Members, records: RecordStore, presence: Presence) -> None:
         self._members = members
@@ -80,13 +80,13 @@ class PushPullState:
         return MemberFacts(node_id, self.statement(node_id), None if held is None else held.signed)
 
     def page(self, node_ids: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
-        """Return the states of as many of `node_ids`, in order, as fit in one message."""
+        """Return the gossip states of as many of these members, in order, as fit in one push-pull message."""
         facts = within(REPLY_BYTES_MAX, map(self.facts, node_ids))
         self.pages_full += len(facts) < len(node_ids)
         return facts
 
     def better(self, theirs: FactsDigest) -> MemberFacts | None:
-        """Return the parts of a member's local state that are newer than the peer's digest, or None."""
+        """Return a member's liveness message or metadata record where newer than in the peer's digest, or None."""
         node_id = theirs.node_id
         statement = self.statement(node_id)
         if rank(statement) <= (theirs.incarnation, theirs.weight):
@@ -98,7 +98,7 @@ class PushPullState:
         return None if statement is None and record is None else MemberFacts(node_id, statement, record)
 
     def worse(self, theirs: FactsDigest) -> bool:
-        """Return whether the peer's digest shows a newer liveness state or record than the local one."""
+        """Return whether the peer's digest shows newer liveness or metadata for a member than this node has."""
         return rank(self.statement(theirs.node_id)) < (theirs.incarnation, theirs.weight) or (
             self._records.version(theirs.node_id) < (theirs.record_boot, theirs.record_version)
         )
@@ -222,7 +222,7 @@ def size_of(facts: MemberFacts) -> int:
 
 
 def within(budget_bytes: int, facts: Iterable[MemberFacts]) -> tuple[MemberFacts, ...]:
-    """Return the longest prefix of `facts` that fits the budget, but at least one item, to ensure progress."""
+    """Return the leading member states that fit in `budget_bytes`, but at least one, so that push-pull progresses."""
     taken: list[MemberFacts] = []
     for fact in facts:
         budget_bytes -= size_of(fact)

@@ -37,7 +37,7 @@ class DatagramStatistics:
 
 
 class Datagrams:
-    """Wraps a bound, non-blocking UDP socket; closes only its own copy of it."""
+    """Non-blocking sends and batched reads on the gossip UDP socket. It closes only its own duplicate descriptor."""
 
     def __init__(self, bound: socket.socket | trio.socket.SocketType) -> None:
         # trio's socket has no non-blocking calls; a duplicate of the descriptor has the same queue.
@@ -89,7 +89,7 @@ class Datagrams:
         return True
 
     def look_up(self, address: str, nursery: trio.Nursery) -> None:
-        """Resolve the address's host name in the background if that is due, so that no send waits for it."""
+        """Resolve the address's host name in the background unless it is cached, so that no send waits for DNS."""
         if numeric(address) is not None or address in self._resolving or len(self._resolving) >= LOOKUPS_MAX:
             return
         known = self._names.get(address)

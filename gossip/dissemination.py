@@ -41,9 +41,10 @@ _TURN = attrgetter("turn")
 
 
 class Dissemination:
-    """The queue of updates that this node still has to broadcast.
+    """The queue of gossip updates that this node still has to broadcast.
 
-    Per member it holds at most one liveness update, that update's confirmations, and one record advertisement.
+    Per member it holds at most one alive, suspect or dead message, the confirmations of a suspicion, and one
+    announcement of new node metadata.
     """
 
     def __init__(self) -> None:
@@ -77,7 +78,7 @@ class Dissemination:
         self._rumours[key] = _Rumour(key, GOSSIP.encode(update), self._order)
 
     def _supersede(self, subject: NodeId) -> None:
-        """Drop a member's queued liveness update and its confirmations."""
+        """Drop the queued alive, suspect or dead message about a member, and any confirmations of a suspicion."""
         for key in (*self._confirming.pop(subject, ()), (subject, "state")):
             self._rumours.pop(key, None)
 

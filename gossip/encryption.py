@@ -73,7 +73,10 @@ class KeyRing:
 
 @dataclass(slots=True)
 class _Window:
-    """The replay window for one boot of a sender. Bit n of `seen` is set if counter `newest` - n was received."""
+    """A sliding window of the datagram counters received from one run of a sender, used to reject replays.
+
+    Bit n of `seen` is set if counter `newest` - n was received.
+    """
 
     newest: int = -1
     seen: int = 0
@@ -103,7 +106,7 @@ FORMER_MAX = 8
 
 @dataclass(slots=True)
 class _Sender:
-    """The ciphers and replay windows for one boot of a sender."""
+    """The decryption state for one run of a peer's process: a cipher and a replay window per gossip key."""
 
     start: _Start
     heard_at: float
@@ -112,7 +115,7 @@ class _Sender:
 
     @property
     def generation(self) -> int:
-        """The newest key generation that this sender has used."""
+        """The generation (rotation number) of the newest gossip key that this sender has used."""
         return max(self.windows, default=0)
 
     def keep_only(self, generations: set[int]) -> None:
@@ -184,9 +187,10 @@ class DatagramCipher:
                 sender.keep_only(kept)
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
-        """Set each member's current (boot counter, boot nonce), as recorded in the cluster state.
+        """Set the (counter, nonce) that identifies each member's current process run, from the cluster state.
 
-        A newly recorded boot is accepted immediately even if its counter is lower, because a disk wipe resets it.
+        Datagrams from a newly recorded run are accepted immediately even if its counter is lower, because a disk wipe
+        resets the counter.
         """
         named = {node_id: (counter, _wire_nonce(nonce)) for node_id, (counter, nonce) in starts.items()}
         self._awaited |= {node_id: start for node_id, start in named.items() if self._named.get(node_id) != start}
@@ -261,11 +265,11 @@ class DatagramCipher:
         return node_id, plaintext
 
     def _other_start(self, now: float, node_id: NodeId, start: _Start, generation: int) -> _Sender:
-        """Return the state for a sender's boot that may replace its current one, or raise `ProtocolError`.
+        """Return the decryption state for a sender that seems to have restarted, or raise `ProtocolError`.
 
-        The caller must still authenticate the datagram. A superseded boot is rejected even if its counter is higher, as
-        it is after a disk wipe, because a replay would lock out the live node. The exception is a boot that the cluster
-        state still records: it was superseded by mistake.
+        The caller must still authenticate the datagram. A superseded run of the sender is rejected even if its boot
+        counter is higher, as it is after a disk wipe, because a replay would lock out the live node. The exception is a
+        run that the cluster state still records as current: it was superseded by mistake.
         """
         known = self._senders.get(node_id)
         former = self._former.get(node_id, {}).get(start)
@@ -280,7 +284,7 @@ class DatagramCipher:
         return former or _Sender(start, now)
 
     def _take_place(self, node_id: NodeId, sender: _Sender) -> None:
-        """Make `sender` the node's currently accepted boot, and remember the previous one as superseded."""
+        """Switch to a restarted peer's new decryption state, and remember its previous run to reject replays."""
         before = self._senders.get(node_id)
         if before is not None:
             before.ciphers.clear()
@@ -296,7 +300,7 @@ class DatagramCipher:
 
 
 def _wire_nonce(boot_nonce: bytes) -> bytes:
-    """Return the 8-byte hash of a boot nonce that datagram headers carry."""
+    """Hash the random nonce that a node chose at startup to the 8 bytes that its datagram headers carry."""
     return hashlib.blake2b(boot_nonce, digest_size=8).digest()
 
 
@@ -305,7 +309,7 @@ def _raw_id(node_id: NodeId) -> bytes:
 
 
 def _cipher(key: GossipKey, raw_id: bytes, boot_counter: int, boot_nonce: bytes) -> AESGCM:
-    """Derive the AES-GCM cipher for one boot of one sender from a mesh key."""
+    """Derive the AES-GCM cipher for one run of one sender's process from a shared gossip key."""
     context = raw_id + boot_counter.to_bytes(8, "big") + boot_nonce
     return AESGCM(hashlib.blake2b(context, key=key.key, digest_size=32, person=b"freecloud-gossip").digest())
 

@@ -17,11 +17,11 @@ LINK_PACKET: Method[LinkPacket, None] = Method(
 
 
 def gossip_transport(peers: Peers, node_id: NodeId) -> Transport | None:
-    """Return the transport of the link to a member, or None if there is no link or the member is too old."""
+    """Return the type of the connection to a member, or None if it has none or its version cannot gossip over one."""
     hello = peers.hello_of(node_id)
     return peers.transport_of(node_id) if hello is not None and hello.feature_level >= LINK_PACKETS_LEVEL else None
 
 
 def send_on_link(peers: Peers, node_id: NodeId, payload: bytes) -> bool:
-    """Send a packet without waiting, and return whether the link took it."""
+    """Send a gossip packet over the member's connection instead of UDP. Return whether it was accepted for sending."""
     return gossip_transport(peers, node_id) is not None and peers.notify(node_id, LINK_PACKET, LinkPacket(payload))

@@ -70,7 +70,7 @@ class Applied(Enum):
 
 
 def claim_of(statement: Statement) -> Claim:
-    """Return the statement itself if it is a `Claim`, or else the claim embedded in the Suspect or Dead message."""
+    """Return the signed alive message that a Suspect or Dead message disputes. An alive message is returned as is."""
     return statement if isinstance(statement, Claim) else statement.claim
 
 
@@ -288,11 +288,11 @@ class Members:
         return Applied.NEWER
 
     def signed_by_me(self, claim: Claim) -> bool:
-        """Return whether the claim is signed with this node's key, by this node or by a clone."""
+        """Return whether an alive message is signed with this node's key, by this node or by a clone of it."""
         return self.verify(self.my_key, CLAIM_DOMAIN, signed_bytes(claim.body), claim.signature)
 
     def _vouched(self, member: Member, claim: Claim) -> bool:
-        """Return whether the member signed the claim. The claim already stored is not verified again."""
+        """Return whether an alive message has the member's valid signature. A stored one is not verified again."""
         if member.claim == claim:
             return True
         return self.verify(member.public_key, CLAIM_DOMAIN, signed_bytes(claim.body), claim.signature)

@@ -31,7 +31,7 @@ BOOT_SHIFT = 24
 
 
 def first_incarnation(boot_counter: int) -> int:
-    """Return a boot's first incarnation number, which outranks any Dead message about an earlier boot."""
+    """Return a node's first incarnation number after a start, which outranks any Dead message about an earlier run."""
     return boot_counter << BOOT_SHIFT
 
 
@@ -44,7 +44,7 @@ class Standing(Enum):
 
 
 class StreamOutcome(Enum):
-    """The result of the TCP fallback probe. It is checked last, so that a broken UDP path can be reported."""
+    """The result of the TCP fallback ping. It counts only if no UDP ack came, so a broken UDP path can be reported."""
 
     NOT_TRIED = 0
     PENDING = 1
@@ -121,7 +121,7 @@ class Dead:
 @GOSSIP.message("record")
 @dataclass(frozen=True, slots=True)
 class RecordAdvert:
-    """Announces a new version of a node's record. A receiver that lacks it fetches it from the sender."""
+    """Announces a new version of a node's metadata record. A receiver that lacks it fetches it from the sender."""
 
     node_id: NodeId
     boot_counter: int
@@ -186,7 +186,7 @@ class WirePacket:
 @GOSSIP.message("link-packet")
 @dataclass(frozen=True, slots=True)
 class LinkPacket:
-    """An encoded `WirePacket` that travels on a link."""
+    """An encoded gossip packet that is sent over a peer connection instead of UDP."""
 
     payload: bytes
 
@@ -237,7 +237,7 @@ class _Signed:
 
 
 def signed_bytes(body: ClaimBody) -> bytes:
-    """Return the bytes that a claim's signature covers."""
+    """Return the bytes that a node signs for its alive message."""
     return GOSSIP.encode(_Signed(body))
 
 
@@ -246,7 +246,7 @@ def signed_bytes(body: ClaimBody) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class FactsDigest:
-    """The versions of one member's liveness state and record, which push-pull compares."""
+    """The versions of one member's liveness state and metadata record, which push-pull compares."""
 
     node_id: NodeId
     incarnation: int  # 0: unknown
@@ -257,7 +257,7 @@ class FactsDigest:
 
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
-    """One member's full gossip state: its latest liveness message and its record, with their signatures."""
+    """One member's full gossip state: the latest alive, suspect or dead message, and its signed metadata record."""
 
     node_id: NodeId
     statement: Claim | Suspect | Dead | None
@@ -275,7 +275,7 @@ class CompareAll:
 @GOSSIP.message("compare-page")
 @dataclass(frozen=True, slots=True)
 class ComparePage:
-    """Digests of some members, in the order of their ids."""
+    """A push-pull request that lists the sender's state versions for a batch of members, sorted by node id."""
 
     digests: tuple[FactsDigest, ...]
 

@@ -1,4 +1,4 @@
-"""The effects that the SWIM state machine requests, and the buffer that holds them until the driver takes them."""
+"""The I/O that the SWIM state machine requests, such as sends, buffered until the gossip service performs it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesh.names import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Effect: send a packet as an encrypted datagram or on the peer connection. Success need not be reported."""
+    """Asks the I/O layer to send a gossip packet by UDP or on the peer connection. Success need not be reported."""
 
     to: NodeId
     address: str  # host:port, or `routes.LINK`
@@ -20,7 +20,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class ProbeByStream:
-    """Effect: ping a member over its connection instead of UDP, and pass the result to `receive_stream_result`."""
+    """Asks the I/O layer to ping a member over its connection, not UDP, and report to `Swim.receive_stream_result`."""
 
     target: NodeId
     sequence: int
@@ -29,7 +29,10 @@ class ProbeByStream:
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """Effect: run a push-pull exchange with a peer, using `begin_exchange` and then `exchange_finished`."""
+    """Asks the I/O layer to run a push-pull state exchange with a peer.
+
+    It calls `Swim.begin_exchange` first and `Swim.exchange_finished` at the end.
+    """
 
     peer: NodeId
     wanted: tuple[NodeId, ...]  # fetch only these members' states; empty: compare all
@@ -37,7 +40,7 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """One batch of effects from the SWIM state machine. The items of each field must be performed in order."""
+    """One batch of I/O requests and events from the SWIM state machine. Handle each field's items in order."""
 
     sends: tuple[Send, ...] = ()
     stream_probes: tuple[ProbeByStream, ...] = ()
@@ -51,7 +54,7 @@ class Output:
 
 @dataclass(slots=True)
 class Outbox:
-    """The SWIM state machine's pending effects. It needs no size limit, because it is drained after every input."""
+    """Buffers the SWIM state machine's I/O requests and events. It has no limit: it is drained after every input."""
 
     sends: list[Send] = field(default_factory=list)
     stream_probes: list[ProbeByStream] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Builds gossip packets: a body, this node's incarnation and record version, and as many updates as fit."""
+"""Builds gossip packets: a message such as a ping, this node's incarnation and metadata version, and queued updates."""
 
 from __future__ import annotations
 

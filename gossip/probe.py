@@ -92,7 +92,10 @@ class Probe:
         return Verdict.BY_STREAM if self.stream is StreamOutcome.ALIVE else Verdict.FAILED
 
     def health_change(self) -> int:
-        """Return the local health penalty for a failed round: one per missing nack, or 1 if no helper was asked."""
+        """Return how much a failed probe worsens this node's Lifeguard health score.
+
+        Each member that was asked for an indirect probe and sent no nack adds 1. If none was asked, the result is 1.
+        """
         return len(self._helpers) - len(self._nacks) if self._helpers else 1
 
     def evidence(self, now: float) -> Evidence:

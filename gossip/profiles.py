@@ -38,7 +38,7 @@ RETRANSMIT_FACTOR = 4
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """One node's intervals and timeouts, in seconds. Local health stretches them where noted."""
+    """One node's SWIM intervals and timeouts, in seconds. Some are scaled by Lifeguard's local health score."""
 
     name: str
     probe_interval_s: float  # one member probed per interval; × (awareness + 1)

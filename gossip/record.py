@@ -58,7 +58,7 @@ class ReplicaReport:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaPressure:
-    """A replica's use of its `resources`, in coarse steps. A low use is reported as 0."""
+    """An app replica's CPU and memory use, as coarse percentages of its declared resources. Low use is sent as 0."""
 
     replica_id: str
     cpu_percent: int  # above 100 when it uses CPU time that its neighbours leave
@@ -99,7 +99,7 @@ class NodeRecord:
 
 @dataclass(frozen=True, slots=True)
 class SignedRecord:
-    """The record's bytes as its owner signed them, so that any node may pass them on unchanged."""
+    """A node's encoded metadata record with that node's signature, so that any other node can forward it unchanged."""
 
     node_id: NodeId
     boot_counter: int
@@ -118,7 +118,7 @@ NOTHING: Version = (0, 0)
 
 
 def first_version(boot_nonce: bytes) -> int:
-    """Return the first record version for a boot, derived from its random nonce.
+    """Return the version at which a node's metadata record starts after a restart, from its random startup nonce.
 
     A disk wipe resets the boot counter. Peers report an older record that has a higher version, but they could not
     distinguish two different records with the same version. A random start makes that collision unlikely.
@@ -132,7 +132,7 @@ def version_of(record: SignedRecord) -> Version:
 
 @dataclass(frozen=True, slots=True)
 class HeldRecord:
-    """A stored node record, already verified and decoded, with the time at which it arrived."""
+    """A node's gossiped metadata record, already verified and decoded, with the time at which it arrived."""
 
     signed: SignedRecord
     record: NodeRecord
@@ -140,7 +140,7 @@ class HeldRecord:
 
 
 class RecordStore:
-    """Stores the newest record of every member, and versions, signs and rate-limits this node's own record.
+    """Stores every member's newest gossiped metadata record, and versions, signs and rate-limits this node's own.
 
     Args:
         me: This node's id. Its record is created here, never adopted from a peer.
@@ -175,20 +175,20 @@ class RecordStore:
         return self._held.get(node_id)
 
     def version(self, node_id: NodeId) -> Version:
-        """Return the version of the stored record of a node, or `NOTHING`."""
+        """Return the version of a node's stored metadata record, or the constant `NOTHING` if none is stored."""
         held = self._held.get(node_id)
         return NOTHING if held is None else version_of(held.signed)
 
     @property
     def own_version(self) -> Version:
-        """The version of this node's latest record, or (boot counter, 0) if this boot has issued none."""
+        """The version of this node's latest metadata record, or (boot counter, 0) if none was issued since startup."""
         return self._version
 
     def forget(self, node_id: NodeId) -> None:
         self._held.pop(node_id, None)
 
     def publish(self, now: float, record: NodeRecord) -> None:
-        """Schedule `record` to be issued as this node's record, unless nothing changed.
+        """Schedule `record` to be signed and gossiped as this node's metadata, unless nothing changed.
 
         Raises:
             ExhaustedError: The record is too large even without its optional fields. The previous one stays in effect.
@@ -207,7 +207,7 @@ class RecordStore:
         return self._due
 
     def issue(self, now: float) -> SignedRecord | None:
-        """Version, sign and return this node's pending record if it is due; otherwise return None."""
+        """Version, sign and return this node's pending metadata record if the rate limit allows; otherwise None."""
         if self._pending is None or now < self._due:
             return None
         boot_counter, last = self._version
@@ -222,7 +222,7 @@ class RecordStore:
         return signed
 
     def accept(self, now: float, signed: SignedRecord, public_key: bytes) -> bool:
-        """Store a member's record if it is valid and newer than the stored one, and return whether it was stored.
+        """Store a member's metadata record if it is valid and newer than the stored one. Return whether it was.
 
         A record of this node that is newer than any it has issued dates from before a disk wipe or a restore. The next
         own record then gets a higher version, because peers would otherwise ignore it.
@@ -245,7 +245,7 @@ class RecordStore:
         return True
 
     def _checked(self, signed: SignedRecord, public_key: bytes) -> NodeRecord | None:
-        """Return the decoded record, or None unless its signature is valid and it matches its envelope."""
+        """Verify and decode a signed metadata record. Return None if it is invalid or its id or version mismatch."""
         if not self._verify(public_key, SIGNING_DOMAIN, signed.record, signed.signature):
             return None
         try:
@@ -257,7 +257,9 @@ class RecordStore:
 
 
 def fitted(record: NodeRecord) -> NodeRecord:
-    """Shorten a record to the size limit. `pressures` gets only the leftover space, so it displaces no other field.
+    """Shorten a node's metadata record to the gossip size limit.
+
+    The app replicas' CPU and memory figures get only the leftover space, so they displace no other field.
 
     Raises:
         ExhaustedError: The list of replicas alone exceeds the limit.
@@ -270,9 +272,10 @@ def fitted(record: NodeRecord) -> NodeRecord:
 
 
 def _shortened(record: NodeRecord, room: int) -> NodeRecord:
-    """Fit a record into `room` bytes by dropping optional fields.
+    """Fit a node's metadata record into `room` bytes by dropping optional fields.
 
-    The order is: replica details, the tail of `bundles` (peers can query for those), `programs`, then `conditions`.
+    The order is: app replicas' status text, the ids of stored app bundles (peers can query for those), the list of
+    installed interpreters, then the problems reported for alerts.
     """
     for detail_length in (120, 0):
         record = replace(
@@ -297,5 +300,8 @@ def _shortened(record: NodeRecord, room: int) -> NodeRecord:
 
 
 def _without_slow_facts(record: NodeRecord) -> NodeRecord:
-    """Return the record with its gauges, such as load, zeroed. A change in any other field is published immediately."""
+    """Return a node's metadata record with its gauges, such as load, zeroed for comparison.
+
+    Changes to gauges are rate-limited; a change in any other field is published immediately.
+    """
     return replace(record, load_percent=0, disk_free_bytes=0, ledger_index=0, pressures=())

@@ -1,4 +1,4 @@
-"""Chooses the path of each packet: a datagram, a one-way message on the member's link, or both.
+"""Chooses the path of each gossip packet: UDP, the peer connection ("link") to the member, or both.
 
 A member gets datagrams alone only while it acknowledges them. Until then its packets go on the link, and pings also go
 as datagrams to test that path. So a network without UDP causes no failed probe.
@@ -41,7 +41,7 @@ PRIVATE_NETWORKS = tuple(
 
 
 class Scope(Enum):
-    """The area in which an address identifies one machine."""
+    """The kind of a network address, such as loopback, private or public, which decides from where it is reachable."""
 
     NONE = "none"  # a URL or a malformed address, which takes no datagrams
     LOOPBACK = "loopback"
@@ -68,7 +68,7 @@ def scope_of(address: str) -> Scope:
 
 
 class Routes:
-    """The paths from this node, which announces `own_address`, to the other members."""
+    """Chooses whether a gossip packet reaches a member by UDP, over the peer connection, or both."""
 
     def __init__(self, own_address: str, transport_of: TransportOf = lambda _: None) -> None:
         self._own_address = own_address
@@ -76,7 +76,7 @@ class Routes:
         self._transport_of = transport_of
 
     def choose(self, member: Member, *, is_ping: bool) -> tuple[str, ...]:
-        """Return where to send a packet: an address, `LINK`, both or neither."""
+        """Return where to send a gossip packet: a UDP address, `LINK` (the peer connection), both or neither."""
         transport = self._transport_of(member.node_id)
         if transport is not None:
             member.is_elsewhere = transport is not Transport.TCP
@@ -89,7 +89,7 @@ class Routes:
         return (*datagram, LINK) if is_ping else (LINK,)
 
     def is_detour(self, member: Member) -> bool:
-        """Return whether the member's link is a relay that replaces a direct path which has failed."""
+        """Return whether the connection to a member goes through a relay, although a direct path worked earlier."""
         return member.was_direct and self._transport_of(member.node_id) is Transport.RELAY
 
     def _is_usable(self, member: Member, address: str) -> bool:
@@ -111,6 +111,6 @@ def note_datagram_ack(now: float, member: Member) -> None:
 
 
 def note_datagram_loss(now: float, member: Member) -> None:
-    """Record that a probe ended without the member's own acknowledgement."""
+    """Record that a probe got no direct ack, so that gossip to the member stops relying on UDP alone."""
     member.datagram_lost_at = now
     member.takes_datagrams = False

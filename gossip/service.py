@@ -80,7 +80,7 @@ class GossipStatistics:
 
 
 class _WallClockedSwim:
-    """Passes the wall time to `Swim` before each tick, so that it detects a suspend before declaring members dead."""
+    """Gives SWIM the wall time before each tick, so that it detects a system suspend before declaring members dead."""
 
     def __init__(self, swim: Swim, clock: Callable[[], int]) -> None:
         self.next_deadline = swim.next_deadline
@@ -94,7 +94,7 @@ class _WallClockedSwim:
 
 
 class Gossip:
-    """The gossip service: tracks the liveness and records of all members, and publishes this node's own.
+    """The gossip service: tracks the liveness and metadata records of all members, and publishes this node's own.
 
     Construct it inside trio. `register` adds its RPC handlers, and `run` serves. All other methods may be called before
     `run`, and from any task.
@@ -223,7 +223,7 @@ class Gossip:
     # Inputs from the rest of the daemon.
 
     def publish(self, record: NodeRecord) -> None:
-        """Publish this node's record, adding the version and signature. An unchanged record is not sent again.
+        """Version, sign and gossip this node's metadata record. An unchanged record is not sent again.
 
         Raises:
             ExhaustedError: The record is too large. The previous one stays in effect.
@@ -241,7 +241,7 @@ class Gossip:
         self._changed()
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
-        """Set each member's current (boot counter, boot nonce) from the cluster state, for replay protection."""
+        """Set the (counter, nonce) that identifies each member's current process run, to reject replayed datagrams."""
         self._seal.set_starts(starts)
 
     def set_addresses(self, node_id: NodeId, addresses: tuple[str, ...]) -> None:
@@ -336,7 +336,7 @@ class Gossip:
             self._swim.peer_link_opened(now, node_id, is_relayed=self._peers.is_relayed(node_id))
 
     def _dial(self, node_id: NodeId) -> None:
-        """In a small mesh, open a link to a member that has none. It may be unable to dial this node."""
+        """In a small cluster, connect to a member if not yet connected, because it may be unable to dial this node."""
         if self._swim.is_member(node_id) and self._swim.statistics().members <= LINKED_UP_TO:
             self._peers.reach(node_id)
 
@@ -423,7 +423,7 @@ class Gossip:
         self._changed()
 
     async def _keep_links(self) -> None:
-        """Restore missing links, also to members that are down, have left or were never heard."""
+        """Periodically reopen missing peer connections, even to members that are down, have left or were never seen."""
         while True:
             for node_id in self.view():
                 self._dial(node_id)

@@ -1,4 +1,4 @@
-"""The RPC that probes a member over its link. Untrusted nodes answer it too, although they run no gossip."""
+"""The RPC that pings a member over its connection, not UDP. Untrusted nodes run no gossip, but answer it too."""
 
 from __future__ import annotations
 

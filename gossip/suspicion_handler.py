@@ -77,7 +77,10 @@ class SuspicionHandler:
         self._deaf_until = -inf  # until then, declare a member dead only if its link was closed
 
     def hear(self, now: float) -> None:
-        """Record traffic from any member. After an isolation, extend suspicions: refutations may have been lost."""
+        """Record that some member was heard from, which shows that this node is not isolated.
+
+        If it was isolated until now, extend the suspicion timeouts, because refutations may have been lost.
+        """
         if self._deaf_until > -inf:
             self._deaf_until, self._soonest = -inf, None
             for suspicion in self._suspicions.values():
@@ -138,7 +141,10 @@ class SuspicionHandler:
         return deadline if suspicion.evidence.link_closed else max(deadline, self._deaf_until)
 
     def give_up(self, now: float, member: Member) -> None:
-        """Mark a member that was never heard from as down. This stays local: a Dead message needs its signed claim."""
+        """Mark a member that was never heard from as down, on this node only.
+
+        No Dead message can be broadcast, because it would have to embed an alive message signed by that member.
+        """
         self._members.enter(now, member, MemberState.DOWN)
         self._outbox.events.append(MemberDown(member.node_id, 0, self._members.me))
         self._outbox.notes.append(Note(member.node_id, "never-heard", self._members.me))

@@ -140,7 +140,7 @@ class Swim:
 
     @property
     def claim_is_told(self) -> bool:
-        """Whether this node's latest status has used up its retransmissions, or no live member can receive it."""
+        """Whether the broadcast of this node's status (here, away or left) is over, or has no live recipient."""
         if not self._dissemination.telling(self._me):
             return True
         return not any(member.state in HEARING for member in self._members)
@@ -205,7 +205,7 @@ class Swim:
             self._prober.greet(now, (node_id,))
 
     def publish(self, now: float, record: NodeRecord) -> None:
-        """Set this node's record, to be versioned, signed and broadcast when the rate limit allows.
+        """Set this node's metadata record, to be versioned, signed and broadcast when the rate limit allows.
 
         Raises:
             ExhaustedError: The record is too large. The previous one stays in effect.
@@ -400,7 +400,7 @@ class Swim:
                 self._prober.check_suspect(now, member)
 
     def _hear_of_record(self, sender: NodeId, advert: RecordAdvert) -> None:
-        """Schedule a fetch of an advertised record from the sender, if it is newer than the stored one."""
+        """Schedule a fetch of a node's metadata record from the sender, if the sender announced a newer version."""
         version = (advert.boot_counter, advert.version)
         mine = advert.node_id == self._me
         held = self._records.own_version if mine else self._records.version(advert.node_id)

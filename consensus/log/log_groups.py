@@ -16,14 +16,20 @@ STUCK_SHARE = 1 / 4
 
 
 class GroupLogs(dict[int, GroupLog]):
-    """Each group's log metadata, by group id, created on first use. `segments` arguments list all, oldest first."""
+    """Maps each Raft group's id to its metadata in the shared log, to decide which segment files can be deleted.
+
+    Items are created on first use. Every `segments` argument lists all segment numbers, oldest first.
+    """
 
     def __missing__(self, group: int) -> GroupLog:
         log = self[group] = GroupLog(group)
         return log
 
     def needless(self, segments: Sequence[int], bases: Mapping[int, int]) -> list[int]:
-        """Return the leading segments, never the last, that no group needs after compacting up to `bases`."""
+        """Return the oldest log segments that no Raft group needs once each is compacted to its index in `bases`.
+
+        The last segment is never included.
+        """
         needless: list[int] = []
         for segment in segments[:-1]:
             if any(log.needs(segment, bases.get(group, log.base)) for group, log in self.items()):
@@ -32,7 +38,10 @@ class GroupLogs(dict[int, GroupLog]):
         return needless
 
     def stragglers(self, segments: Sequence[int], segments_max: int) -> dict[int, int]:
-        """Return the groups that pin the old segments of an overlong log, each with its highest index in them."""
+        """Return the Raft groups whose entries prevent deleting old segments, if the shared log has too many.
+
+        Each group maps to its highest index in those segments.
+        """
         if len(segments) <= segments_max or len(self) == 1:
             return {}
         old = segments[: -segments_max // 2]
@@ -40,9 +49,10 @@ class GroupLogs(dict[int, GroupLog]):
         return {group: index for group, index in highest.items() if index > self[group].base}
 
     def stuck(self, segments: Sequence[int], segments_max: int, *, but: int) -> dict[int, list[int]]:
-        """Return the groups whose entries should be copied forward, each with the segments that hold its entries.
+        """Return the Raft groups whose entries should be copied to the log's end so that old segments can be deleted.
 
-        These are groups that still pin the first segment when the log has reached twice `segments_max`.
+        These groups still need the oldest segment when the shared log has reached twice `segments_max`. Each maps to
+        the segments that hold its entries.
         """
         if len(segments) < 2 * segments_max:
             return {}

@@ -45,7 +45,10 @@ class LogMirror:
 
     @property
     def reaches_snapshot(self) -> bool:
-        """Whether the log continues the snapshot. False after a crash between installing one and resetting the log."""
+        """Whether the log follows or contains the newest snapshot's last entry.
+
+        False after a crash between installing a peer's snapshot and resetting the log.
+        """
         index = self.snapshot.index
         if self._base == index and not self._entries:
             return True
@@ -98,7 +101,7 @@ class LogMirror:
     # --- updates after durable writes ---------------------------------------------------------------------------
 
     def note_written(self, write: GroupWrite) -> None:
-        """Apply a write that has become durable to the mirror."""
+        """Update this in-memory copy of the log with a write that has become durable."""
         if write.reset_to:
             self._base_term = self.term_at(write.reset_to)
             self._base, self._entries = write.reset_to, []

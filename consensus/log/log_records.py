@@ -46,7 +46,11 @@ RUN_BYTES_MAX = 64 * 1024
 
 @dataclass(frozen=True, slots=True)
 class GroupWrite:
-    """One group's changes to persist, in this order: epoch, hard state, reset, truncation, entries, commit index."""
+    """One Raft group's changes to write to the log.
+
+    They are stored in this order: disaster-recovery epoch, term and vote, reset to a snapshot, truncation, new entries,
+    commit index.
+    """
 
     group: int
     hard_state: HardState | None = None
@@ -108,13 +112,13 @@ class Recovered:
 
 
 def recovered_from(first: GroupWrite) -> Recovered:
-    """Return the state that recovery would produce from a new group's first write alone."""
+    """Return the state that a new Raft group would read from disk at startup if its log held only this write."""
     return Recovered(first.hard_state or HardState(0, None), 0, first.entries, first.commit, first.epoch)
 
 
 @dataclass(slots=True)
 class GroupLog:
-    """One group's log metadata (hard state, base, commit index, epoch) and the segments that hold its entries."""
+    """One Raft group's metadata in the shared log, such as term, vote and commit index, and the segments it needs."""
 
     group: int
     hard_state: HardState = field(default_factory=lambda: HardState(0, None))
@@ -132,7 +136,7 @@ class GroupLog:
         return self.highest.get(segment, 0) > base_index
 
     def small_records(self) -> list[Record]:
-        """Return the group's current metadata as records, to be rewritten before their segment is deleted."""
+        """Return log records of the group's term, vote and other metadata, to rewrite before a segment is deleted."""
         records = [_hard_state_record(self.group, self.hard_state)]
         if self.epoch:
             records.append(Record(RecordKind.EPOCH, self.group, self.epoch, self.announced, b""))
@@ -143,7 +147,7 @@ class GroupLog:
         return records
 
     def carried(self, records: Iterable[Record]) -> list[Record]:
-        """Return copies of all the group's live entries, taken from `records`, to be appended at the end of the log.
+        """Return copies of the group's uncompacted entries in `records`, to re-append so old segments can be deleted.
 
         The copies are in reverse order, so that any part that survives a power cut is contiguous with the next entry.
 
@@ -226,7 +230,7 @@ class GroupLog:
         self.last = self.entries[-1].index if self.entries else self.base
 
     def recovered(self) -> Recovered:
-        """Return the recovered state. The entries are released, so only the first call includes them."""
+        """Return the group's state as read from the log at startup. Only the first call includes the entries."""
         entries, self.entries = tuple(self.entries), []
         return Recovered(self.hard_state, self.base, entries, self.commit, self.epoch, self.announced)
 
@@ -237,7 +241,7 @@ class GroupLog:
         self.last = self.highest[segment] = entry.index
 
     def _replay_carried(self, entry: LogEntry, segment: int) -> None:
-        """Replay an entry that was copied forward. It is used only if its original segment has been deleted."""
+        """Replay an entry that was copied to the log's end to free an old segment, unless the original still exists."""
         if not self.entries or entry.index == self.entries[0].index - 1:
             self.entries.insert(0, entry)
             self.last = self.entries[-1].index

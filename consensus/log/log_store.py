@@ -75,7 +75,7 @@ class LogStatistics:
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """The records made durable by one fsync, encrypted for the position at which they will be written."""
+    """A batch of log records that share one write and fsync, already encrypted for their offset in the segment file."""
 
     records: Sequence[Record]
     sealed: bytes
@@ -159,7 +159,7 @@ class LogStore:
         return self._groups.get(group, GroupLog(group)).recovered()
 
     def seal(self, batch: Sequence[GroupWrite]) -> Unit:
-        """Encode and encrypt a batch for the log's current end, without writing it."""
+        """Encode and encrypt a batch of Raft writes for appending at the log's current end, without writing it."""
         return self._seal([record for write in batch for record in write.records()])
 
     def write(self, batch: Sequence[GroupWrite], unit: Unit | None = None) -> None:
@@ -208,16 +208,16 @@ class LogStore:
             self._remove_segments(needless)
 
     def stragglers(self) -> dict[int, int]:
-        """Return the groups that pin old segments of an overlong log, each with the index to compact up to."""
+        """Return the Raft groups that must compact so an overlong log can shrink, each with the index to compact to."""
         return self._groups.stragglers(self._segments, self._options.segments_max)
 
     def new_stragglers(self) -> dict[int, int]:
-        """Return the groups that pin old segments, but only if a segment was added or deleted since the last call."""
+        """Return the Raft groups that must compact to free old segments, if segments changed since the last call."""
         before, self._asked_at = self._asked_at, (self._segments[0], self._segments[-1])
         return {} if before == self._asked_at else self.stragglers()
 
     def restore_space(self) -> bool:
-        """Recreate the reserved-space file if there is room again, and return whether normal writes may proceed."""
+        """Recreate the file that reserves space for a full disk, if there is room. Return whether writes may resume."""
         if self._low_space and self._disk.free_bytes() >= 3 * self._options.ballast_bytes:
             with self._health:
                 self._restore_ballast()
@@ -225,7 +225,10 @@ class LogStore:
 
     @property
     def low_space(self) -> bool:
-        """Whether the reserved space is in use. The node should go read-only, transfer leadership and report it."""
+        """Whether the disk filled up and the log is using its emergency reserve of space.
+
+        The node should go read-only, transfer leadership and report it.
+        """
         return self._low_space
 
     def statistics(self) -> LogStatistics:
@@ -272,7 +275,7 @@ class LogStore:
         return Unit(records, *self._cipher.seal_unit(records, self._end, self._chain))
 
     def _append(self, unit: Unit) -> None:
-        """Write one fsync unit to the current segment, or to a new one if it does not fit. It never spans two."""
+        """Write and fsync a batch of records in the current segment, or in a new one if it does not all fit."""
         needed_bytes = len(unit.sealed) + MARK_BYTES
         if self._end + needed_bytes > self._capacity:
             self._add_segment(self._segments[-1] + 1, HEADER_BYTES + needed_bytes)
@@ -296,7 +299,10 @@ class LogStore:
         self._chain = unit.chain
 
     def _mark(self) -> None:
-        """Write a marker that shows the last write was synced. It is outside the CRC chain and gets overwritten."""
+        """Append a marker that proves the last write was synced, so recovery can tell corruption from a torn write.
+
+        The marker is outside the records' CRC chain, and the next write overwrites it.
+        """
         assert self._file is not None
         mark, _ = self._cipher.seal_unit([Record(RecordKind.MARK, 0, 0, 0, b"")], self._end, self._chain)
         try:
@@ -351,7 +357,7 @@ class LogStore:
             log.small_in = self._segments[-1]
 
     def _carry_stuck(self, *, but: int) -> None:
-        """Copy the entries of groups that pin old segments to the end of the log, if space allows."""
+        """Copy the entries that prevent deleting old segments to the end of the log, if space allows."""
         for group, segments in self._groups.stuck(self._segments, self._options.segments_max, but=but).items():
             log = self._groups[group]
             records = log.carried(record for number in segments for record in self._records_in(number))
@@ -381,7 +387,11 @@ class LogStore:
                 log.highest.pop(segment, None)
 
     def _give_up_ballast(self) -> None:
-        """Free space by deleting any recycled segment and the reserved-space file. Raise `NoSpace` if that is gone."""
+        """Free space on a full disk by deleting the segments kept for reuse and the emergency reserve file.
+
+        Raises:
+            NoSpace: The reserve is already used up.
+        """
         while self._used:
             self._disk.remove(self._used.popleft())
         if self._low_space or BALLAST not in self._disk.list():

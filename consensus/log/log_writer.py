@@ -37,13 +37,13 @@ FORGIVEN_S = 0.1
 
 
 class LogUser(Protocol):
-    """The callbacks through which the log writer notifies the host of the Raft groups."""
+    """The callbacks through which the log writer reports finished writes and disk problems to the Raft groups."""
 
     def written(self, groups: Iterable[int]) -> None:
         """Report that the latest writes of these groups are durable."""
 
     def crowded(self, stragglers: Mapping[int, int]) -> None:
-        """Ask these groups to snapshot and compact up to the given indexes, because they pin old segments."""
+        """Ask these Raft groups to snapshot and compact up to the given indexes, so old log segments can be deleted."""
 
     def set_read_only(self, why: str) -> None:
         """Refuse proposals for the reason `why`, or accept them again if it is empty."""
@@ -139,7 +139,7 @@ class LogWriter:
         self._thread.start(self._next())
 
     def _next(self) -> Callable[[], None]:
-        """Return the writer thread's job for the queued writes. They are encrypted here, where that is faster."""
+        """Return the writer thread's job for the queued writes, encrypting them first on the event loop for speed."""
         self._batch, self._writes = self._writes, {}
         batch = list(self._batch.values())
         return partial(self._store.write, batch, self._store.seal(batch))
@@ -169,7 +169,7 @@ class LogWriter:
             self._is_idle = True
 
     def _is_routine(self) -> bool:
-        """Return whether the fast path applies: no compaction is queued and the disk is not low on space."""
+        """Return whether writes can continue without the `run` task: no compaction is queued and the disk has room."""
         return not (self._compactions or self.read_only or self._store.low_space)
 
     def _ended(self) -> None:
@@ -211,7 +211,7 @@ class LogWriter:
             self._mind_length()
 
     async def _mind_space(self) -> None:
-        """Try to restore the reserved disk space, and refuse proposals until that succeeds."""
+        """Try to restore the log's emergency reserve of disk space, and refuse proposals until that succeeds."""
         is_low = self._store.low_space and not await self._thread.run(self._store.restore_space)
         self._set_read_only(is_low)
 

@@ -254,7 +254,7 @@ class SegmentCipher:
         return raw
 
     def _opens(self, frame: _Frame) -> bool:
-        """Return whether a repaired record decrypts. Among millions of bits, one may fix the CRC by chance."""
+        """Return whether a log record decrypts after a one-bit repair, as a wrong bit may fix the CRC by chance."""
         try:
             self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag:
@@ -262,7 +262,10 @@ class SegmentCipher:
         return True
 
     def _refuse_rot(self, raw: bytes, hole: int) -> None:
-        """Raise `DamagedError` if a record from a later write follows `hole`, which proves that it is no torn tail."""
+        """Raise `DamagedError` if a later write follows the invalid record at offset `hole`.
+
+        That record must then have been synced, so it is corruption and not a torn final write.
+        """
         found = raw.find(_RECORD_MAGIC, hole)
         while found >= 0:
             frame = self._frame_at(raw, found) if found % _ALIGNMENT == 0 else None

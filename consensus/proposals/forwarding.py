@@ -35,7 +35,10 @@ class RelaySelector:
         self._out_of_reach: set[NodeId] = set()  # those among them whose connection was also silent
 
     def note(self, via: NodeId, answers: Sequence[Answer]) -> None:
-        """Record the result of a call to `via`; empty `answers` means failure. A relay is used until it fails."""
+        """Record whether sending proposals through node `via` worked, so that a relay is reused until it fails.
+
+        Empty `answers` means failure.
+        """
         if not answers or isinstance(answers[0], NotTaken):
             self._failed = [*(each for each in self._failed[-REMEMBERED:] if each != via), via]
             if not answers and not self._answers(via):

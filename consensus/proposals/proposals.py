@@ -1,4 +1,4 @@
-"""Runs `Proposer` on trio: sends this node's proposals to the leader, and serves those of other nodes."""
+"""The I/O side of Raft proposals: sends this node's proposals to the leader, and serves those of other nodes."""
 
 from __future__ import annotations
 

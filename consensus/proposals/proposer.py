@@ -41,7 +41,10 @@ SESSION_SEQUENCE = "session.sequence"
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """Effect: send `request` to `to`, then call `Proposer.answered` or `Proposer.failed` with `number`."""
+    """Asks the I/O layer to send a proposal to the presumed leader, `to`.
+
+    Report the result to `Proposer.answered` or `Proposer.failed`, with this attempt's `number`.
+    """
 
     number: int
     to: NodeId
@@ -51,7 +54,7 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """Outcome: the entry was applied exactly once. The state machine's result may still be a refusal."""
+    """A proposal's outcome: its entry was applied exactly once, though the state machine may have refused it."""
 
     index: int
     result: Result
@@ -59,7 +62,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """Outcome: the deadline passed, and no leader can have accepted the request."""
+    """A proposal's outcome: the deadline passed, and no leader can have accepted it."""
 
     leader: NodeId | None
     reason: str
@@ -67,14 +70,14 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """Outcome: the entry may or may not have been applied."""
+    """A proposal's outcome: its entry may or may not have been applied."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Rejected:
-    """Outcome: no leader will accept the entry, for example because it is too large."""
+    """A proposal's outcome: no leader will accept its entry, for example because it is too large."""
 
     reason: str
 
@@ -229,7 +232,7 @@ class Proposer:
     # --- sending ----------------------------------------------------------------------------------------------
 
     def _pump(self, now: float) -> None:
-        """Assign free sessions to waiting requests, open more if needed, and send the requests that are due."""
+        """Assign free Raft client sessions to waiting proposals, open more if needed, and send the due proposals."""
         while self._waiting and self._free:
             job = self._waiting.take()
             job.session = self._free.pop()
@@ -330,7 +333,7 @@ class Proposer:
             self._end(job, Expired(self._leader, self._reason_of(job)))
 
     def _reason_of(self, job: Request) -> str:
-        """Return why a request could not be sent or, if it still waits for a session, why none could be opened."""
+        """Return why a proposal could not be sent or, if it awaits a Raft client session, why none could be opened."""
         opening = next((other for other in self._jobs if other.token is None), None)
         return opening.reason if job.is_queued and opening is not None else job.reason
 
@@ -355,7 +358,7 @@ class Proposer:
         self._finished.append(Finished(job.token, outcome))
 
     def _drop_session(self, job: Request) -> None:
-        """Discard a request's session, because its next sequence number is uncertain or the session has expired."""
+        """Discard a proposal's Raft client session, because it has expired or its next sequence number is uncertain."""
         job.session = None
         self._sessions -= 1
 

@@ -125,9 +125,10 @@ class ReadIndexes:
         return [leader, *others]
 
     def tell_lease(self) -> None:
-        """Publish a changed read lease. Call this before sending messages, which may end the lease's validity.
+        """Pass the expiry of this leader's read lease to the `on_lease` callback if it has changed.
 
-        A message may transfer leadership, or reveal a commit that is not yet applied locally.
+        Call this before sending Raft messages, because one may invalidate the lease: it may transfer leadership, or
+        reveal a commit that is not yet applied locally.
         """
         if (until := self._group.newest_until) != self._newest_until:
             self._newest_until = until

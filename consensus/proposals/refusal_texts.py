@@ -122,7 +122,7 @@ PATTERN_CHARACTERS_MAX = 8192
 
 
 def error_of(refusal: Refused) -> FreecloudError:
-    """Turn a refusal into the error that the user sees. SQL errors keep PostgreSQL's wording."""
+    """Turn a state machine's refusal of an entry into a user-facing error. SQL errors keep PostgreSQL's wording."""
     texts = refusal.what, refusal.why, refusal.hint
     what, why, hint = texts if refusal.code.startswith("sql.") else map(plain, texts)
     if refusal.code == "conflict" and what.endswith(" already exists"):
@@ -131,7 +131,7 @@ def error_of(refusal: Refused) -> FreecloudError:
 
 
 def plain(stored: str) -> str:
-    """Return the user-facing form of one field of a refusal, or the text itself if it has none."""
+    """Translate a state machine's stored error text into its user-facing wording. Unknown text is returned as is."""
     if len(stored) <= PATTERN_CHARACTERS_MAX:
         for pattern, wording in _patterns():
             if found := pattern.fullmatch(stored):

@@ -39,7 +39,7 @@ more if one is lost.
 
 
 class Core:
-    """The shared state of one replica."""
+    """The state that all components of one Raft replica share: term, vote, role, log and pending output."""
 
     def __init__(
         self,
@@ -129,7 +129,7 @@ class Core:
         self.to_send.append(Outgoing(to, self.envelope(body)))
 
     def send_again(self, to: NodeId, envelope: Envelope) -> None:
-        """Queue an existing envelope for another recipient, so that it is encoded only once."""
+        """Queue an already built Raft message for another recipient, so that it is encoded only once."""
         assert len(self.to_send) < SEND_MAX, "the driver does not take the output"
         self.to_send.append(Outgoing(to, envelope))
 

@@ -74,7 +74,11 @@ class Election:
         self.reset_timer()
 
     def hear_round(self, round_number: int) -> None:
-        """Promise not to vote for `promise_s` if a heartbeat starts a new read round. Idle leaders repeat the last."""
+        """Promise not to vote for a short time if a heartbeat starts a new ReadIndex round.
+
+        The leader's read lease relies on this promise. An idle leader repeats its last round number, which does not
+        renew the promise.
+        """
         if round_number > 0 and self._round_heard != (self._core.term, round_number):
             self._round_heard = self._core.term, round_number
             self.bound_until = self._core.now + self._core.config.promise_s
@@ -108,14 +112,17 @@ class Election:
         return self.may_vote and self._core.members.may_campaign(self._core.me)
 
     def skips_timeout(self) -> bool:
-        """Count an election timeout, and return whether this replica leaves it to the other voters."""
+        """Count an election timeout, and return whether to skip campaigning so that another voter wins.
+
+        A replica that should not lead, because its disk is full, skips a limited number of timeouts.
+        """
         if not self.is_reluctant or self._core.members.current.all_voters() == (self._core.me,):
             return False
         self._skipped += 1
         return self._skipped <= RELUCTANT_TIMEOUTS
 
     def note_elected(self) -> None:
-        """Reset the count of skipped election timeouts after winning an election."""
+        """Reset, after winning an election, the count of timeouts in which this replica let others campaign first."""
         self._skipped = 0
 
     def start_pre_vote(self) -> VoteResult:

@@ -1,4 +1,6 @@
-"""Fencing: drop Raft messages from another recovery epoch, an unregistered log store, or a superseded boot.
+"""Fencing: drop Raft messages from nodes that were wiped, restored or cloned, or that missed a disaster recovery.
+
+To recognize them, the cluster state registers the id of each node's log store and its latest boot (process start).
 
 A replica that lost its log, or runs on an old copy of it, has forgotten its votes and acknowledgements, so its replies
 must not count towards a quorum. Its messages as a *leader* are accepted: a quorum of other replicas elected it, and a
@@ -24,7 +26,10 @@ _START = attrgetter("store_id", "boot_counter", "boot_nonce")
 
 
 class Fences:
-    """Filters Raft messages by each sender's registered log store and its latest known boot."""
+    """Drops Raft messages from wiped, restored or cloned nodes, which may have forgotten their votes and entries.
+
+    It compares each sender's log id and process run with those recorded in the cluster state.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -35,13 +40,16 @@ class Fences:
         self._epoch_told = core.epoch
 
     def set_known(self, known: Mapping[NodeId, ReplicaMark]) -> None:
-        """Set each node's registered log store and latest boot, from the cluster state at the applied index."""
+        """Set the log id and latest process run expected of each sender, from the applied cluster state."""
         self._known = dict(known)
         self._known_at = self._core.log.applied
         self._told.clear()
 
     def admits(self, envelope: Envelope) -> bool:
-        """Return whether to process a message. The caller has checked that it is for this group, from another node."""
+        """Return whether to process a Raft message, or drop it because its sender is stale, wiped or cloned.
+
+        The caller has checked that it is for this group and from another node.
+        """
         if envelope.epoch != self._core.epoch:
             self._answer_other_epoch(envelope)
             return False
@@ -59,13 +67,19 @@ class Fences:
         return why is None
 
     def is_foreign(self, mark: ReplicaMark) -> bool:
-        """Return whether the node's log store differs from the registered one, unless it has since become a voter."""
+        """Return whether a node's log has another id than the cluster state records for it, as after a disk wipe.
+
+        Return False if a log entry newer than that cluster state made the node a voter.
+        """
         if self._known.get(mark.node_id, mark).store_id == mark.store_id:
             return False
         return not self._core.members.was_promoted_after(mark.node_id, self._known_at)
 
     def _answer_other_epoch(self, envelope: Envelope) -> None:
-        """Send `EpochOver` to a sender from an older epoch. Only report a newer epoch, so that replies cannot loop."""
+        """Handle a message from another epoch, which means that one side missed a recovery from quorum loss.
+
+        An outdated sender gets `EpochOver`. If this node is outdated it only emits an event, so replies cannot loop.
+        """
         sender = envelope.sender.node_id
         if envelope.epoch < self._core.epoch:
             self._core.send(sender, EpochOver())

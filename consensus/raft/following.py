@@ -40,7 +40,7 @@ def receive_append(core: Core, leader: NodeId, append: Append) -> None:
 
 
 def receive_heartbeat(core: Core, leader: NodeId, heartbeat: Heartbeat) -> None:
-    """Handle a heartbeat, advancing the commit index only as far as this boot has matched the leader's log.
+    """Handle a heartbeat, committing only as far as the log has been matched with the leader's since startup.
 
     The leader sends an index that this node acknowledged. But the node may since have been restored from an old copy of
     its state directory, which holds different entries there.

@@ -13,7 +13,10 @@ from consensus.raft.outputs import Beat
 
 
 class IdleHeartbeat:
-    """Prebuilt heartbeats for a group whose followers are fully up to date. Any input but their replies discards it."""
+    """A cache of heartbeat messages for an idle leader whose followers are fully up to date.
+
+    Any Raft input other than a heartbeat reply invalidates it.
+    """
 
     def __init__(self, core: Core, leadership: Leadership, read_round: int) -> None:
         self._core = core

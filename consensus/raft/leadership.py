@@ -212,7 +212,7 @@ class Leadership:
     # --- output -------------------------------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Queue all output that is due: a read round, entries for followers, and requests for snapshot chunks."""
+        """Queue the leader's pending output: ReadIndex heartbeats, entries for followers, and snapshot chunk reads."""
         if self._reads.start_round(ready=self.ready):
             self.replication.broadcast_heartbeat(self._reads.round, asks=True)
         if self.replication.flush(self._reads.round):

@@ -160,7 +160,10 @@ class LogView:
         return self._reset_wanted or self._truncate_wanted is not None or self.last_index > self.stable
 
     def take_unstable(self) -> tuple[SnapshotMeta | None, int | None, tuple[LogEntry, ...]]:
-        """Return the next disk write as (reset, truncation, entries). Call `stabilized` before taking another."""
+        """Return the unwritten log changes: (snapshot to reset to, index to truncate from, entries to append).
+
+        Call `stabilized` once they are durable, before taking more.
+        """
         reset = self.snapshot if self._reset_wanted else None
         truncate = None if self._reset_wanted else self._truncate_wanted
         entries = self.entries(self.stable + 1, self.last_index) if self.last_index > self.stable else ()
@@ -215,7 +218,7 @@ class LogView:
 
 
 def connects(snapshot: SnapshotMeta, entries: Sequence[LogEntry]) -> bool:
-    """Return whether the recovered entries continue the snapshot.
+    """Return whether the entries read from disk directly follow the snapshot, or contain its last index and term.
 
     Raises:
         AssertionError: Entries are missing between the snapshot and the first recovered entry.

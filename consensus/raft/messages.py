@@ -117,7 +117,7 @@ class SnapshotMeta:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaMark:
-    """Identifies a sender by node, log store and boot, so that wiped, restored or cloned nodes can be fenced."""
+    """Identifies a sender by node id, log id and process run, so wiped, restored or cloned nodes can be rejected."""
 
     node_id: NodeId
     store_id: bytes  # generated when the log is created
@@ -130,10 +130,11 @@ class ReplicaMark:
     """
 
     def remembers(self, known: ReplicaMark) -> bool:
-        """Return whether this boot descends from `known`, the boot registered in the cluster state.
+        """Return whether the sender's disk remembers `known`, its latest process start according to the cluster state.
 
-        Counters alone cannot show this: a stale copy that is restarted often enough overtakes the registered counter. A
-        registered boot older than all of `follows` is accepted, because the local cluster state may be lagging.
+        If not, the sender runs on an old copy of its disk. Start counters alone cannot show this: a stale copy that is
+        restarted often enough overtakes the recorded counter. A start older than the sender's whole list of earlier
+        starts (`follows`) is accepted, because the local cluster state may be lagging.
         """
         start = (known.boot_counter, known.boot_nonce)
         return not self.follows or known.boot_counter < self.follows[0][0] or start in self.follows
@@ -192,7 +193,7 @@ class TermOver:
 @RAFT.message("raft.epoch-over")
 @dataclass(frozen=True, slots=True)
 class EpochOver:
-    """The reply to any message from an older epoch: the mesh went through disaster recovery without that node."""
+    """The reply to any Raft message from a node that missed a forced recovery from quorum loss (a new epoch)."""
 
 
 # --- the log --------------------------------------------------------------------------------------------------
@@ -311,7 +312,7 @@ REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, Sna
 
 
 def _sender_without_thread(fields: list[Any]) -> list[Any]:
-    """Upgrade a version 1 envelope by adding an empty `follows` field to its sender."""
+    """Upgrade a version 1 Raft message by giving its sender an empty list of earlier process starts (`follows`)."""
     return [[*field, []] if place == 3 and isinstance(field, list) else field for place, field in enumerate(fields)]
 
 

@@ -133,7 +133,7 @@ class NotAllowed(Refusal):
 
 @dataclass(frozen=True, slots=True)
 class BecameLeader:
-    """This replica won an election. Do not announce it as the leader before `LeaderReady`."""
+    """Event: this replica won an election. Do not announce it as leader until its no-op commits (`LeaderReady`)."""
 
     term: int
 
@@ -168,7 +168,10 @@ class ConfigurationChanged:
 
 @dataclass(frozen=True, slots=True)
 class NewerEpochSeen:
-    """The mesh went through disaster recovery without this replica. It must save its log tail and be a learner."""
+    """Event: a peer's message shows that the cluster was recovered from quorum loss without this replica.
+
+    The replica must save its log tail and become a learner.
+    """
 
     epoch: int
     sender: NodeId
@@ -176,7 +179,7 @@ class NewerEpochSeen:
 
 @dataclass(frozen=True, slots=True)
 class MessageFenced:
-    """A message was dropped because it came from an unregistered log store, a superseded boot or a cloned node."""
+    """Event: a Raft message was dropped because its sender was wiped, restored or cloned, or has since restarted."""
 
     sender: NodeId
     why: str

@@ -40,7 +40,7 @@ class Window:
 
     @property
     def limit(self) -> str:
-        """The name of the setting whose limit was reached. Meaningful only when the window is full."""
+        """The name of the setting (message count or bytes) that blocks further Appends, when the window is full."""
         return "raft_in_flight" if len(self._sent) >= self._messages_max else "raft_in_flight_mib"
 
     def add(self, last_index: int, size_bytes: int) -> None:
@@ -78,7 +78,10 @@ class SnapshotTransfer:
 
 
 class Progress:
-    """The leader's replication state for one follower in one term. Invariant: 0 ≤ counted ≤ match < next_index."""
+    """The leader's replication state for one follower in one term. Invariant: 0 ≤ counted ≤ match < next_index.
+
+    `counted` is how much of the match index counts towards commits; it lags while the follower lacks state files.
+    """
 
     def __init__(self, node_id: NodeId, *, next_index: int, window: Window, now: float) -> None:
         self.node_id = node_id
@@ -123,7 +126,7 @@ class Progress:
         self.probe()
 
     def forget(self) -> None:
-        """Reset the progress to zero, because the follower's log store was replaced."""
+        """Reset the follower's match index to zero, because its on-disk log was replaced, as after a disk wipe."""
         self.store_id = None
         self.match = self.counted = self.commit_sent = 0
         self.probe()

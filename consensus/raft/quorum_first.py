@@ -59,7 +59,10 @@ class QuorumFirst:
         """The followers that get entries immediately. While this is empty, all of them do."""
 
     def start_race(self) -> None:
-        """Send the next entries to all followers, to find the fastest. A joint configuration never defers any."""
+        """Start choosing the fastest followers again: all get the next entries, and the first to ack are preferred.
+
+        The others then get entries in delayed batches, except in a joint configuration.
+        """
         members = self._core.members.current
         is_plain = not members.is_joint and members.is_voter(self._core.me)
         self._needed = len(members.voters) // 2 if is_plain else 0
@@ -68,7 +71,7 @@ class QuorumFirst:
         self.first = ()
 
     def acknowledged(self, peer: Progress) -> None:
-        """Record an ack while the fastest followers are being chosen, and select them once they form a quorum."""
+        """Record a follower's ack. The first voters to complete a quorum will get later entries without delay."""
         is_there = peer.counted >= self._race_from and peer not in self._arrived
         if is_there and self._core.members.current.is_voter(peer.node_id):
             self._arrived.append(peer)
@@ -76,13 +79,13 @@ class QuorumFirst:
                 self.first = tuple(self._arrived)
 
     def prefer(self, peer: Progress) -> None:
-        """Swap a follower that needs entries immediately anyway into the preferred set, so another can be deferred."""
+        """Make a follower with a waiting client one of those that get entries immediately, in place of another."""
         counts = peer.counted == peer.match
         if counts and self.first and peer not in self.first and self._core.members.current.is_voter(peer.node_id):
             self.first = (peer, *self.first[:-1])
 
     def can_wait(self, peer: Progress, uncommitted_bytes: int) -> bool:
-        """Return whether sending the follower its missing entries may be deferred."""
+        """Return whether a follower's missing entries can wait for a later batch, as faster followers form a quorum."""
         if not self.first or peer in self.first or peer.awaited >= peer.next_index:
             return False
         if peer.node_id in self._core.members.current.learners:

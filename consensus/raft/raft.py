@@ -280,7 +280,10 @@ class Raft:
             self._roles.election.leader_link_closed()
 
     def set_known_marks(self, known: Mapping[NodeId, ReplicaMark]) -> None:
-        """Set each node's registered log store and boot, as of the applied index. Replies from others are ignored."""
+        """Set each node's log id and latest process run from the applied cluster state.
+
+        Replies that do not match, such as those from a wiped or cloned node, are ignored.
+        """
         self._pulse = None
         self._is_flushed = False
         self._roles.fences.set_known(known)
@@ -291,7 +294,7 @@ class Raft:
                     peer.forget()
 
     def allow_votes(self, now: float) -> None:
-        """Let this replica vote and campaign, once the cluster state has re-admitted its new log store."""
+        """Let a replica that started with a new, empty log vote and campaign, once the cluster has re-admitted it."""
         self._at(now)
         self._roles.election.may_vote = True
 
@@ -345,14 +348,17 @@ class Raft:
         return said
 
     def take_committed(self) -> tuple[LogEntry, ...]:
-        """Take `Output.committed` early, to reduce client latency. Return () if other output must come first."""
+        """Take the entries to apply ahead of `take_output`, to cut latency; () if other output must come first."""
         core, writes = self._core, self._writes
         if core.events or core.is_held or writes.failed or (writes.since is None and core.log.is_dirty):
             return ()
         return core.log.take_committed() if self._receiver.installing is None else ()
 
     def take_write(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:
-        """Take a follower's `Output.persist` and `send_after_persist` early, unless other output must come first."""
+        """Take a follower's pending disk write and the replies to send after it, ahead of `take_output`.
+
+        Return nothing if events or other messages must be handled first.
+        """
         is_first = not (self._core.events or self._core.to_send) and self._roles.leadership is None
         return self._writes.take() if is_first else (None, ())
 

@@ -28,7 +28,7 @@ REFUSED = -1
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """A read pending at the leader: a local caller's token, or another replica and its request id."""
+    """A linearizable read that waits at the leader, requested by a local caller or forwarded by another replica."""
 
     token: int
     asker: ReplicaMark | None
@@ -64,12 +64,12 @@ class Reads:
 
     @property
     def is_proving(self) -> bool:
-        """Whether a read round is in progress, so that heartbeats must request replies."""
+        """Whether a heartbeat round is confirming leadership for pending reads, so heartbeats must request replies."""
         return bool(self._in_round)
 
     @property
     def has_next(self) -> bool:
-        """Whether a new read round is due: reads are waiting and no round is in progress."""
+        """Whether to start a ReadIndex heartbeat round: reads are waiting and no round is in progress."""
         return bool(self._waiting) and not self._in_round
 
     # --- requests -----------------------------------------------------------------------------------------------
@@ -92,7 +92,7 @@ class Reads:
         """Handle a ReadIndex request forwarded by another replica.
 
         Args:
-            is_vote: The requester has its registered log store, so its request counts towards confirming leadership.
+            is_vote: The requester's log id matches the cluster state, so its request helps to confirm leadership.
         """
         core = self._core
         if not core.is_leader or len(self) >= core.config.reads_max:
@@ -174,7 +174,7 @@ class Reads:
         return self._lease[1]
 
     def stop_leading(self) -> None:
-        """Refuse all unconfirmed reads and drop the lease. The round counter is kept, so that no number is reused."""
+        """Refuse unconfirmed reads and drop the read lease on step-down. ReadIndex round numbers are never reused."""
         for read in [*self._in_round, *self._waiting]:
             self._answer(read, REFUSED)
         self._in_round = []

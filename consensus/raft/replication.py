@@ -74,7 +74,7 @@ class Replication:
     # --- sending ----------------------------------------------------------------------------------------------
 
     def flush(self, read_round: int) -> bool:
-        """Send each follower its missing entries, within its window. Return whether any follower needs a snapshot."""
+        """Send each follower its missing entries, up to its in-flight limit. Return whether any needs a snapshot."""
         log = self._core.log
         if self._flushed_to <= log.commit and self._flushed_to < log.last_index:
             self._put_off_telling(log.commit)  # new entries, and those before them were committed in time
@@ -123,7 +123,7 @@ class Replication:
             self._waiting_since, self._commit_then = self._core.now, self._core.log.commit
 
     def _wait_for_next(self, wait_s: float) -> None:
-        """During a slow, steady stream, delay sending the commit index so that the next Append can carry it."""
+        """While writes arrive slowly but steadily, delay sending the commit index so the next Append can carry it."""
         core = self._core
         is_idle = core.log.commit == core.log.last_index and not self._observers
         if wait_s > core.config.commit_wait_s and is_idle and self.peers:
@@ -132,12 +132,12 @@ class Replication:
             self.tell_at = min(core.now + wait_s, self._tell_by)
 
     def _wait_no_longer(self) -> None:
-        """Cut the delay of deferred sends to `commit_wait_s`, because the lagging followers may be needed now."""
+        """Send the entries held back for batching within `commit_wait_s`, as the slower followers may be needed now."""
         if self.tell_at < ASLEEP:
             self.tell_at = min(self.tell_at, self._core.now + self._core.config.commit_wait_s)
 
     def _put_off_telling(self, commit_before: int) -> None:
-        """Postpone deferred sends again while commits arrive quickly, because the fastest followers suffice.
+        """Keep holding back the slower followers' entries for batching while the faster ones are committing quickly.
 
         Do not postpone if an observer (a non-member that proposes) waits for an entry that was already committed. It is
         blocked until it pulls that entry, and it may pull from any follower.
@@ -205,7 +205,7 @@ class Replication:
         return peer.state is ProgressState.REPLICATE and peer.counted == self._core.log.last_index
 
     def has_enough(self, peer: Progress) -> bool:
-        """Return whether the follower needs no further message before the next proposal or the deferred-send timer."""
+        """Return whether the follower needs no message until the next proposal or the next delayed batch is due."""
         untold = self._untold(peer)
         is_awaited = peer.commit_sent < peer.awaited
         is_told = untold <= 0 or (self.tell_at < ASLEEP and not is_awaited)
@@ -216,7 +216,7 @@ class Replication:
 
     @property
     def is_telling(self) -> bool:
-        """Whether deferred entries and commit indexes are now due to be sent."""
+        """Whether the entries and commit indexes that were held back for batching are now due to go to followers."""
         return self.tell_at <= self._core.now
 
     @property
@@ -315,8 +315,8 @@ class Replication:
     def hurry(self, node_id: NodeId | None) -> None:
         """Send the current entries and their commit index to a follower without delay, because a client waits there.
 
-        If `node_id` is an observer (a non-member that proposes), see `_put_off_telling`. None means that an observer is
-        reading, so deferred sends are not postponed any further.
+        A node outside the configuration may pull from any follower, so batches to followers are not postponed again
+        once its entry has committed. None means that such a node is reading, which stops the postponing now.
         """
         if node_id is None:
             self._rhythm.forget()

@@ -173,10 +173,10 @@ class Roles:
     # --- roles ------------------------------------------------------------------------------------------------
 
     def _may_stand(self) -> bool:
-        """Return whether this replica may campaign.
+        """Return whether this replica may campaign for leadership.
 
-        It may not while installing a snapshot, with applying paused, with a stalled disk, or with a log store that is
-        not registered in the cluster state.
+        It may not while installing a snapshot, with applying paused, with a stalled disk, or if its log id differs from
+        the one that the cluster state records for this node, as after a disk wipe.
         """
         return (
             self.election.may_stand()

@@ -19,17 +19,23 @@ EPOCH_MARK_BITS = 20
 
 
 def new_epoch(number: int, chance: random.Random) -> int:
-    """Return an epoch id made of `number` and random bits. Of two ids with the same number, the greater wins."""
+    """Return an id for a new epoch (the period after a recovery from quorum loss): `number`, then random bits.
+
+    If two recoveries use the same number, the greater id wins.
+    """
     return number << EPOCH_MARK_BITS | chance.getrandbits(EPOCH_MARK_BITS)
 
 
 def epoch_number(epoch: int) -> int:
-    """Return the user-facing number of an epoch id. The first epoch and legacy ids have no random bits to strip."""
+    """Strip the random bits from an epoch id, leaving the user-facing number that each disaster recovery increments.
+
+    The first epoch and legacy ids have no random bits.
+    """
     return epoch >> EPOCH_MARK_BITS or epoch
 
 
 def term_in_epoch(term: int) -> int:
-    """Return the user-facing term, counted from the start of its epoch."""
+    """Return the Raft term as shown to users: counted from the last recovery from quorum loss, if there was one."""
     return term & ((1 << EPOCH_TERM_BITS) - 1)
 
 
@@ -40,12 +46,12 @@ def founding_write(node_id: NodeId, *, group: int = LEDGER_GROUP) -> GroupWrite:
 
 
 def opening_term(epoch: int) -> int:
-    """Return the first term of an epoch, which elections in earlier epochs cannot reach."""
+    """Return the first Raft term after the disaster recovery that began `epoch`. Earlier elections cannot reach it."""
     return epoch << EPOCH_TERM_BITS
 
 
 def epoch_of(term: int) -> int:
-    """Return the epoch that a term belongs to."""
+    """Return the id of the epoch (the period between disaster recoveries) stored in a Raft term's high bits."""
     return term >> EPOCH_TERM_BITS or 1
 
 

@@ -47,7 +47,7 @@ from mesh.names import MeshId, NodeId
 
 
 class Group:
-    """This node's copy of a Raft group, running as either a replica or an observer.
+    """This node's copy of a Raft group: a replica that runs Raft, or an observer that only pulls committed entries.
 
     Args:
         config: The group's settings.
@@ -138,8 +138,9 @@ class Group:
     # --- requests ---------------------------------------------------------------------------------------------
 
     def propose(self, now: float, proposals: Mapping[int, bytes]) -> dict[int, Refusal]:
-        """Propose payloads in order, and return the refusals by token. `ProposalOutcome` later reports the other
-        outcomes.
+        """Propose payloads in order, keyed by caller-chosen tokens, and return those refused immediately, by token.
+
+        A `ProposalOutcome` later reports the result of each of the others.
         """
         self._core.now = now
         return self._replica.propose(proposals) if self._replica else dict.fromkeys(proposals, self._not_leader())
@@ -190,11 +191,14 @@ class Group:
         self._core.shed_to = index
 
     def announce(self, number: int) -> int:
-        """Reserve an epoch number for a recovery, and return the highest one reserved before."""
+        """Reserve the sequence number of a planned recovery from quorum loss. Return the highest reserved before."""
         return self._core.log.announce(number)
 
     def recover(self, now: float, number: int) -> int | Refusal:
-        """Open the next epoch with this node as the only voter. Only an operator may trigger this."""
+        """Recover from quorum loss by making this node the only voter. Only an operator may trigger this.
+
+        Return the id of the new epoch (the period that this recovery starts), or a refusal.
+        """
         core = self._core
         core.now = now
         if number != epoch_number(core.log.epoch) + 1:
@@ -221,7 +225,7 @@ class Group:
         return self._replica.receive(envelope)
 
     def resume(self, now: float) -> None:
-        """Resume Raft after the state machine's missing files have arrived; see `StateMachine.is_complete`."""
+        """Resume applying entries and campaigning, now that the state machine's missing data files have arrived."""
         self._core.now = now
         if self._replica is not None:
             self._replica.raft.hold(now, is_held=False)
@@ -243,18 +247,18 @@ class Group:
         self._observer.puller.set_sources(sources, now)
 
     def catch_up(self, now: float) -> None:
-        """Pull from a peer immediately, because this node appears to be behind."""
+        """Request committed entries from a peer immediately, because this node appears to be behind."""
         self._core.now = now
         if not self._core.is_leader:
             self._observer.puller.start(now, patient=self._replica is None)
             self._observer.puller.hurry(now)
 
     def set_mesh(self, mesh_id: MeshId) -> None:
-        """Set the mesh id, once the applied state contains it."""
+        """Set the cluster's id once the applied state contains it. Log requests from other clusters are refused."""
         self._core.mesh_id = self._observer.puller.mesh_id = mesh_id
 
     def pull_answered(self, now: float, number: int, answer: PullAnswer | Piece) -> None:
-        """Handle a peer's response to the pull request in `GroupOutput.pull`."""
+        """Handle a peer's response to this node's request for committed entries or a snapshot chunk."""
         self._core.now = now
         is_news = self._observer.answered(number, answer, observing=self._replica is None)
         if is_news and isinstance(answer, PullAnswer):
@@ -264,7 +268,7 @@ class Group:
             self._observer.take(answer)
 
     def pull_failed(self, now: float, number: int, code: str) -> None:
-        """Handle a pull request that timed out or was refused with error `code`."""
+        """Handle a request for a peer's committed entries that timed out or was refused with error `code`."""
         self._core.now = now
         self._observer.failed(number, code)
         self._left_behind_at = -1
@@ -356,7 +360,7 @@ class Group:
 
     @property
     def asks_in_vain(self) -> bool:
-        """Whether every pull source is either unreachable or has itself lost contact with the leader."""
+        """Whether every peer that could supply committed entries is unreachable or has lost contact with the leader."""
         return self._observer.puller.in_vain
 
     @property
@@ -366,7 +370,7 @@ class Group:
 
     @property
     def epoch(self) -> int:
-        """The recovery epoch of this node's log."""
+        """The id of the log's epoch, which changes with each forced recovery from quorum loss."""
         return self._core.log.epoch
 
     def age(self, now: float) -> float:
@@ -401,7 +405,7 @@ class Group:
         return None if self._replica is None else self._replica.take_write()
 
     def take_output(self) -> GroupOutput:
-        """Return the effects that the driver must perform; see `GroupOutput`."""
+        """Return the pending I/O for the caller to perform, such as messages, log writes and snapshot saves."""
         core, replica = self._core, self._replica
         if replica is not None:
             self._drain(replica)
@@ -429,7 +433,10 @@ class Group:
     # --- modes ------------------------------------------------------------------------------------------------
 
     def _choose_mode(self) -> None:
-        """Switch between replica and observer to match the configuration, unless a disk write is pending."""
+        """Run Raft if this node is in the configuration, or else only pull committed entries, as an observer.
+
+        The mode does not change while a disk write is pending.
+        """
         core = self._core
         if not core.log.is_quiet:
             return

@@ -1,4 +1,7 @@
-"""State shared by a group's replica and observer modes: log, state machine, known leader and pending output."""
+"""A Raft group's local log, state machine, known leader and pending output.
+
+They are kept when the node switches between running Raft (replica) and only pulling committed entries (observer).
+"""
 
 from __future__ import annotations
 
@@ -58,12 +61,15 @@ HELD_BACK_BYTES_MAX = 64 * 1024 * 1024
 
 
 def at_rest(applied: int) -> GroupOutput:
-    """Return a `GroupOutput` with no effects."""
+    """Return the output of an idle Raft group: nothing to send, write or report."""
     return GroupOutput((), None, None, 0, None, (), (), (), applied)
 
 
 class GroupCore:
-    """State shared by a group's replica and observer modes, restored from disk. See `Group` for the arguments."""
+    """A Raft group's local log, state machine and pending output, restored from disk.
+
+    They are used whether the node runs Raft or only pulls committed entries. See `Group` for the arguments.
+    """
 
     def __init__(
         self,
@@ -166,10 +172,10 @@ class GroupCore:
         self._left, self.retry_at = (), ASLEEP
 
     def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
-        """Apply entries until one has to wait.
+        """Apply committed entries until one hits a full disk or needs more time, and keep the rest for a retry.
 
-        A sub-state-machine that is low on disk space opens no batch transaction, so earlier results stand. If it opened
-        one and the disk then filled up, the end of the batch raises `NoSpace` again and no result is returned.
+        A state machine that is low on disk space opens no transaction for the batch, so earlier results stand. If it
+        opened one and the disk then filled up, the end of the batch raises `NoSpace` again and no result is returned.
         """
         results: list[tuple[LogEntry, bytes]] = []
         self._left, self.retry_at = (), ASLEEP
@@ -202,7 +208,7 @@ class GroupCore:
         return self.read_only or (DISK_FULL if self.is_blocked else "")
 
     def note_applied(self) -> None:
-        """Record the new applied index, and fence this node if a clone has registered its own Raft state."""
+        """Record the new applied index, and stop this replica if the cluster state shows that a clone replaced it."""
         self.log.note_commit(self.machine.applied, self.now)
         mine = self.facts(self.me)
         if mine is None:
@@ -213,20 +219,21 @@ class GroupCore:
             self.events.append(Fenced("the other copy has registered its own Raft log", is_replaced=True))
 
     def is_known(self) -> bool:
-        """Return whether the locally applied state registers this node's current Raft state (its store id)."""
+        """Return whether the applied cluster state lists this node with the id of its current on-disk log."""
         mine = self.facts(self.me)
         return mine is not None and mine.store_id == self.mark.store_id
 
     def is_stranger(self) -> bool:
-        """Return whether leaders ignore this replica: its state is empty or registers another store id for this node.
+        """Return whether leaders ignore this replica, because the cluster does not know its current on-disk log.
 
-        Such a replica must pull the log even if it is in the configuration, because no leader sends it entries.
+        That is assumed if nothing is applied yet, or the cluster state records another log id for this node. The
+        replica must then pull entries from peers even if it is in the configuration.
         """
         mine = self.facts(self.me)
         return self.machine.applied == 0 if mine is None else mine.store_id != self.mark.store_id
 
     def keeps_still(self) -> bool:
-        """Return whether this node must stay out of Raft because its store is cloned or new, not the registered one.
+        """Return whether this node must stay out of Raft: its log is cloned or new, and the cluster expects another.
 
         Entries that it acknowledged could be lost unnoticed: the original node, or this one after a resync, would be
         assumed to hold them.
@@ -235,7 +242,10 @@ class GroupCore:
         return mine is not None and mine.store_id != self.mark.store_id and not self.has_opened_epoch()
 
     def has_opened_epoch(self) -> bool:
-        """Return whether this node opened the current epoch as sole voter. A pulled log has no such persisted term."""
+        """Return whether this node ran the latest recovery from quorum loss and is still the only voter.
+
+        A node that merely copied such a log from a peer has not persisted the recovery's term, and returns False.
+        """
         log = self.log
         return (
             log.epoch > 1
@@ -275,15 +285,15 @@ class GroupCore:
             self.log.save(*self.take_snapshot())
 
     def _is_in_gap(self) -> bool:
-        """Return whether the last applied entry predates a recovery that lost a state file.
+        """Return whether the last applied entry predates a disaster recovery that lost a state machine data file.
 
-        A snapshot taken now would pair an entry of the old epoch with a state that this epoch never had.
+        A snapshot taken now would label the state after that loss with an index and term from before it.
         """
         gap_term = self.machine.gap_term
         return gap_term > 0 and self.position()[1] < gap_term
 
     def _can_shed(self) -> bool:
-        """Return whether the log can be compacted to `shed_to` now; not while a snapshot transfer needs it."""
+        """Return whether a requested early log compaction can run now; not while a snapshot transfer needs the log."""
         log, fetched = self.log.mirror, self.outgoing.index
         if fetched is not None and log.base <= fetched <= self.shed_to:
             return False
@@ -306,7 +316,10 @@ class GroupCore:
             self.note_applied()
 
     def compact_behind(self, meta: SnapshotMeta) -> None:
-        """Compact an observer's log up to a durable snapshot, keeping a tail. In replica mode Raft decides this."""
+        """Compact the log up to a durable snapshot, keeping a tail, on a node that only pulls committed entries.
+
+        On a node that runs Raft, the Raft algorithm decides this.
+        """
         cut = self.log.mirror.cut_before(meta.index, self.tail_entries, self.config.raft.log_keep_bytes)
         self.compact_to = int(max(0, min(cut, self.held_back())))
 
@@ -359,7 +372,7 @@ class GroupCore:
         return self.leader or self.told_leader
 
     def hands_over(self) -> bool:
-        """Return whether a read-only leader should now try to hand over to a writable voter.
+        """Return whether a leader with a full disk should now try to transfer leadership to another voter.
 
         One attempt is not enough, because this node's unacknowledged entries may win it the election again. Attempts
         back off, because every voter's disk may be full.
@@ -381,7 +394,7 @@ class GroupCore:
     # --- inspection ---------------------------------------------------------------------------------------------
 
     def status(self, raft: RaftStatus | None, *, leader: NodeId | None, configuration: Configuration) -> GroupStatus:
-        """Return the group's status; `raft` is None in an observer."""
+        """Return the group's status. `raft` is None on a node that only pulls committed entries and runs no Raft."""
         return GroupStatus(
             mesh_id=self.mesh_id,
             epoch=self.log.epoch,
@@ -428,7 +441,7 @@ class GroupCore:
     # --- output -------------------------------------------------------------------------------------------------
 
     def drain(self, *, pull: Pull | None, can_apply: bool) -> GroupOutput:
-        """Return the effects gathered since the last call. `can_apply` means that committed entries await applying."""
+        """Return and clear the group's pending I/O and events. `can_apply`: committed entries await applying."""
         applied = self.machine.applied
         has_more = can_apply and applied == self._drained_at  # after applying some entries, yield first
         self._drained_at = applied

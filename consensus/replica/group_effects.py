@@ -37,31 +37,34 @@ class StateMachine(Protocol):
 
     @property
     def members_at(self) -> int:
-        """The last index at which any node's `PeerFact` may have changed."""
+        """The last log index that may have changed any node's recorded log id, latest start or right to vote."""
 
     @property
     def is_complete(self) -> bool:
-        """False while a missing state file prevents applying entries. Call `Group.resume` once it has arrived."""
+        """False while a missing data file, such as a database, blocks applying. Call `Group.resume` once it arrives."""
 
     @property
     def has_files(self) -> bool:
         """Whether some state lives in files, which a snapshot's recipient must fetch separately."""
 
     def go_without(self, term: int) -> None:
-        """Give up on missing state files, by an operator's decision, and continue from `term` with the local data."""
+        """Stop waiting for data files that are missing, and continue from `term` with the local data.
+
+        An operator decides this, in a recovery from quorum loss.
+        """
 
     @property
     def gap_term(self) -> int:
-        """The term at which a recovery continued without a lost state file; 0 if none did.
+        """The term at which a disaster recovery accepted the loss of a state machine data file; 0 if none did.
 
         Replaying entries of earlier terms does not reproduce this state; see `consensus.fsm.parts.GaplessPart`.
         """
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """Stop waiting for files that a recovery in one of `terms` gave up; see `consensus.fsm.parts.GaplessPart`."""
+        """At startup, stop waiting for data files whose loss was accepted by a disaster recovery in one of `terms`."""
 
     def batch(self) -> AbstractContextManager[None]:
-        """Return a context whose applied entries are written to the state files together."""
+        """Return a context manager that writes all entries applied within it to the state machine's files together."""
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
         """Apply a NORMAL entry and return its result. Any exception but `Unfinished` or `NoSpace` stops the node."""
@@ -70,10 +73,10 @@ class StateMachine(Protocol):
         """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return the node boots that these unapplied entries would register if committed. Changes nothing."""
+        """Return the node restarts that these unapplied entries would record in the cluster state. Changes nothing."""
 
     def snapshot(self) -> bytes:
-        """Serialize the whole state, except what lives in state files (see `consensus.fsm.parts.StoredPart`)."""
+        """Serialize the state for a Raft snapshot, except data kept in separate files, such as SQLite databases."""
 
     def check(self, payload: bytes) -> None:
         """Raise DamagedError unless `payload` is a valid snapshot. Changes nothing."""
@@ -84,7 +87,7 @@ class StateMachine(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PeerFact:
-    """A node's registered Raft state and whether it may vote, according to the replicated state."""
+    """The cluster state's record of a node's Raft log id, its latest process start, and whether it may vote."""
 
     mark: ReplicaMark  # the node's store id and newest registered boot
     may_vote: bool  # False if the node's log is new and it has not been promoted to voter since

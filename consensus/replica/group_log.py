@@ -105,12 +105,12 @@ class GroupLog:
         self._queue.append(PendingWrite(write, ticket, then_send))
 
     def begin_behind(self, meta: SnapshotMeta) -> None:
-        """Reset the log to start after a peer's snapshot, and adopt the snapshot's epoch if it is newer."""
+        """Reset the log to start after a peer's snapshot, and record any newer disaster recovery its term shows."""
         epoch = epoch_of(meta.term)
         self.queue(GroupWrite(self._group, reset_to=meta.index, epoch=epoch if epoch > self.epoch else 0))
 
     def announce(self, number: int) -> int:
-        """Durably reserve an epoch number for a recovery, whether or not that recovery succeeds.
+        """Durably reserve the sequence (epoch) number of a recovery from quorum loss, whether or not it succeeds.
 
         Otherwise the number could be reused if the only disk with the new epoch is lost before any peer hears of it. If
         that disk then came back, there would be no way to know which of the two epochs was abandoned.
@@ -190,7 +190,7 @@ class GroupLog:
         return save
 
     def not_saved(self, meta: SnapshotMeta, now: float) -> bool:
-        """Drop a snapshot that failed on a full disk, and return whether it was to be installed."""
+        """Drop a snapshot that could not be saved on a full disk, and return whether it had come from a peer."""
         if self._save is None or self._save.meta != meta:
             return False
         save, self._save = self._save, None

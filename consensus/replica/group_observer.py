@@ -31,10 +31,11 @@ class Observer:
         self.puller = Puller(core.mesh_id, core.group, epoch=lambda: core.log.epoch, position=core.position, rng=rng)
 
     def answered(self, number: int, answer: PullAnswer | Piece, *, observing: bool) -> bool:
-        """Handle a peer's response to a pull request.
+        """Handle a peer's response to this node's request for committed entries or a snapshot chunk.
 
         Returns:
-            True if a replica is behind the response. It must then become an observer and pass the response to `take`.
+            True if this node runs Raft but was left behind. It must then stop running Raft, become an observer that
+            only pulls entries, and pass the response to `take`.
         """
         taken = self.puller.answered(self._core.now, number, answer)
         if isinstance(taken, PullAnswer):
@@ -44,7 +45,7 @@ class Observer:
         return False
 
     def failed(self, number: int, code: str) -> None:
-        """Handle a pull request that timed out or was refused with error `code`."""
+        """Handle a request for a peer's committed entries that timed out or was refused with error `code`."""
         core = self._core
         if code == GAP and not core.machine.is_complete:
             self.puller.ask_for_all(core.now, number)  # it lacks the data too, and fencing would reset all local groups
@@ -54,7 +55,7 @@ class Observer:
         self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:
-        """Accept the pull response that turned this replica into an observer, and keep pulling without delay."""
+        """Process the peer's response that showed this replica was left behind, and keep pulling entries from peers."""
         self.puller.start(self._core.now)
         self._take(answer, observing=True)
 
@@ -69,11 +70,11 @@ class Observer:
         self.puller.go_on(core.now)
 
     def is_called_by(self, envelope: Envelope) -> bool:
-        """Return whether a message from a leader or candidate should turn this observer into a replica.
+        """Return whether a leader's or candidate's message should make this node run Raft instead of pulling entries.
 
-        It should not while the local cluster state does not register this node's Raft state: its replies would be
-        ignored, and it would stop pulling while it hears the leader. The registration may arrive only in a snapshot, so
-        heartbeats from a leader that has never heard this node must not interrupt a snapshot transfer.
+        It should not until the local cluster state records the id of this node's log: its replies would be ignored, and
+        it would stop pulling while it hears the leader. That record may arrive only in a snapshot, so heartbeats from a
+        leader that has never heard this node must not interrupt a snapshot transfer.
         """
         core = self._core
         if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:
@@ -82,7 +83,7 @@ class Observer:
         return calls and envelope.epoch == core.log.epoch and core.log.is_quiet and core.is_known()
 
     def open_epoch(self, number: int) -> int:
-        """Open a new epoch with this node as the only voter, and return its id; see `Group.recover`."""
+        """Recover from quorum loss by making this node the only voter, and return the recovery's id (its epoch)."""
         core = self._core
         epoch = new_epoch(max(number, core.log.announced), self._rng)
         core.machine.go_without(opening_term(epoch))
@@ -90,7 +91,7 @@ class Observer:
         return epoch
 
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
-        """Compact or reset the log after a snapshot became durable. A peer's snapshot has already been restored."""
+        """Compact the log after a local snapshot became durable, or reset it after a peer's snapshot was installed."""
         if not is_install:
             self._core.compact_behind(meta)
         elif not self._core.log.mirror.reaches_snapshot:

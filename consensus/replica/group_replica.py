@@ -101,7 +101,7 @@ class Replica:
         return max(heard_at, self.started_at) + patience_s
 
     def end(self) -> None:
-        """Leave replica mode. Pending proposals and reads are released, so that their callers retry elsewhere."""
+        """Stop running Raft on this node. Pending proposals and reads are released, so that callers retry elsewhere."""
         self._settle_all()
         self._core.reads += [ReadRefused(token, "this node has become an observer") for token in self._reading]
         self._reading.clear()
@@ -164,7 +164,7 @@ class Replica:
         return self.raft.persisted(self._core.now, ticket)
 
     def snapshot_saved(self, meta: SnapshotMeta, *, is_install: bool) -> None:
-        """Notify Raft that a snapshot is durable. A peer's snapshot has already been restored."""
+        """Notify Raft that a snapshot is durable. If a peer sent it, the state machine is already restored from it."""
         if is_install:
             self.raft.hold(self._core.now, is_held=not self._core.machine.is_complete)
             self.raft.snapshot_installed(self._core.now, meta)
@@ -298,7 +298,10 @@ class Replica:
     # --- registered Raft states ---------------------------------------------------------------------------------
 
     def _tell_facts(self) -> bool:
-        """Pass the members' registered store ids and boots to Raft, and return whether they changed."""
+        """Give Raft each member's recorded log id and latest start, so that it can reject wiped or cloned nodes.
+
+        Return whether these or the configuration changed.
+        """
         core = self._core
         members = self.raft.configuration
         members_at = core.machine.members_at
@@ -322,10 +325,10 @@ class Replica:
         return is_news
 
     def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
-        """Add to `known` the peer boots that were in the log at startup and are not yet applied or overwritten.
+        """Update `known`, each peer's latest process start, from log entries found at startup but not yet applied.
 
-        The commit index is persisted with a delay. A node that crashed during that delay would otherwise forget a boot
-        that it had applied, and accept the vote of a peer that was rolled back to before that boot.
+        The commit index is persisted with a delay. A node that crashed during that delay would otherwise forget a
+        peer's start that it had applied, and accept that peer's vote after its disk was rolled back to an earlier time.
         """
         core = self._core
         self._starts_ahead = {
@@ -340,8 +343,9 @@ class Replica:
     def _may_vote(self) -> bool:
         """Return whether this replica may vote, which requires that it has not lost its earlier votes and entries.
 
-        The founder may vote although it is not registered yet. So may a node that opened a new epoch, because its older
-        promises are void; otherwise a survivor that had once lost its log could never recover alone.
+        The node that created the group may vote before the cluster state lists it. So may a node that ran a recovery
+        from quorum loss, which voids its older votes; otherwise a survivor that had once lost its log could never
+        recover alone.
         """
         core = self._core
         mine = core.facts(core.me)

@@ -1,4 +1,4 @@
-"""Serves committed entries to observers, and snapshots to peers that are far behind."""
+"""Serves committed entries to peers that pull the log outside Raft, and snapshots to peers that are far behind."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class OutgoingSnapshot:
 
 
 def check_asker(request: PullRequest | PieceRequest, mesh_id: MeshId, epoch: int) -> None:
-    """Refuse a pull request from another mesh, or from an epoch newer than this node's.
+    """Refuse a request for log data from another cluster, or from a node that has seen a later disaster recovery.
 
     Raises:
         RefusedError: `pull.foreign` or `pull.behind`.
@@ -98,9 +98,9 @@ def pull_answer(
 ) -> PullAnswer:
     """Return the locally committed entries that follow the requester's last entry.
 
-    Entries are never served across `gap_term`, because the requester would keep data that a recovery gave up. A
-    requester with entries from an older epoch is refused with `GAP` and moves that data to lost+found. One with an
-    empty log gets a snapshot.
+    `gap_term` is the term of a disaster recovery that accepted data loss. Entries are never served across it, because
+    the requester would keep data that the group gave up. A requester with entries from before that recovery is refused
+    with `GAP` and moves its data to lost+found. One with an empty log gets a snapshot.
 
     Raises:
         RefusedError: `fenced.diverged`: the requester has a different entry at that index.

@@ -59,7 +59,7 @@ class HostStatistics:
 
 @dataclass(slots=True)
 class GroupRegistration:
-    """A Raft group registered with the host, and the callbacks of its owner."""
+    """A Raft group in the node's shared I/O loop, with the callbacks that receive its output and proposal results."""
 
     number: int
     group: Group
@@ -72,7 +72,7 @@ class GroupRegistration:
 
 
 class Host:
-    """Runs Raft groups over one shared log. A sleeping group costs nothing until it receives input.
+    """Runs all of a node's Raft groups over one shared log. A quiesced group costs nothing until it receives input.
 
     Args:
         store: The log store; the host takes ownership of it.
@@ -119,7 +119,7 @@ class Host:
             self.refresh_sources(seat.number)
 
     def wake(self, number: int = LEDGER_GROUP) -> None:
-        """Schedule processing of a group that received input; during a message batch, at the end of that batch."""
+        """Schedule the I/O of a Raft group that received input, after any batch of messages now being handled."""
         self._fed[number] = self._timed[number] = self._seats[number]
         self._look_soon()
 
@@ -128,7 +128,7 @@ class Host:
             self._sleep.wake()
 
     def refresh_sources(self, number: int = LEDGER_GROUP) -> None:
-        """Update the peers that a group can pull from, after members or links changed."""
+        """Update the peers from which a group can fetch committed entries, after members or connections changed."""
         seat = self._seats[number]
         seat.group.set_sources(trio.current_time(), seat.sources())
         self.wake(number)
@@ -364,7 +364,7 @@ class Host:
                 await self._save_snapshot(*self._saves.pop(0))
 
     async def _save_snapshot(self, seat: GroupRegistration, save: SaveSnapshot) -> None:
-        """Checkpoint the state files and save one snapshot. Returning frees the payload, which may be very large."""
+        """Checkpoint the state machine's data files, then save a Raft snapshot. Returning frees its large payload."""
         try:
             await seat.settle()  # also for a peer's snapshot, which may rely on the local state files
             told = seat.number, save.meta, save.payload
@@ -378,7 +378,7 @@ class Host:
     # --- the network ------------------------------------------------------------------------------------------
 
     def _take_message(self, caller: Caller, envelope: Envelope) -> None:
-        """Deliver a Raft message to its group. An error from the group stops the node, as in `_look`."""
+        """Deliver a Raft message to its group. An error from the group stops the node, not just the connection."""
         seat = self._seats.get(envelope.group)
         if envelope.sender.node_id != caller.node_id or seat is None:
             self._forged += 1

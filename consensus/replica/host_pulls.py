@@ -20,7 +20,7 @@ PULL_PIECE = Method("ledger.piece", PieceRequest, Piece, PULL, Role.TRUSTED, Pri
 
 
 class Pulls:
-    """Sends and serves log pull requests for all Raft groups of a node.
+    """Sends and serves the RPCs that fetch committed entries and snapshots from peers, for all of a node's groups.
 
     Args:
         peers: Sends requests to other nodes.
@@ -46,7 +46,7 @@ class Pulls:
             moved.set()
 
     async def ask(self, group: Group, pull: Pull) -> None:
-        """Send a pull request to a peer, and pass the response or failure to the group."""
+        """Request committed entries or a snapshot chunk from a peer, and pass the response or failure to the group."""
         deadline = trio.current_time() + pull.timeout_s
         try:
             answer: PullAnswer | Piece

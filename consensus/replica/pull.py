@@ -74,7 +74,10 @@ class PieceRequest:
 @PULL.message("pull.answer")
 @dataclass(frozen=True, slots=True)
 class PullAnswer:
-    """Committed entries, or a flag that a snapshot is needed, with the responder's view of the group."""
+    """A peer's reply to a request for committed entries: the entries, or a flag that a snapshot is needed.
+
+    It also carries the leader, term, commit index and configuration as that peer knows them.
+    """
 
     epoch: int
     commit: int
@@ -89,10 +92,10 @@ class PullAnswer:
 @PULL.message("pull.piece")
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """One chunk of a snapshot.
+    """One chunk of a Raft snapshot, sent to a peer that requested it.
 
-    A node that lacks a state file sends an empty chunk, which only reports what is committed. The requester may have
-    those entries, and be the last node that can rebuild the file.
+    A node that lacks one of the state machine's data files sends an empty chunk, which only reports what is committed.
+    The requester may have those entries, and be the last node that can rebuild the file.
     """
 
     meta: SnapshotMeta
@@ -103,7 +106,10 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class Pull:
-    """A pull request for the driver to send. Report its outcome to `Puller.answered` or `Puller.failed` by `number`."""
+    """Asks the I/O layer to request committed entries or a snapshot chunk from a peer.
+
+    Report the outcome to `Puller.answered` or `Puller.failed`, with this request's `number`.
+    """
 
     number: int
     to: NodeId
@@ -118,7 +124,7 @@ class PulledSnapshot:
 
 
 class Puller:
-    """Schedules log pull requests, one at a time, and stays with the same peer while it responds.
+    """Schedules requests to peers for committed entries, one at a time, staying with one peer while it responds.
 
     Args:
         mesh_id: This node's mesh.
@@ -168,7 +174,7 @@ class Puller:
         return self._pieces is not None
 
     def set_sources(self, sources: Sequence[NodeId], now: float) -> None:
-        """Set the peers to pull from. The current peer stays first while it is among them."""
+        """Set the peers to fetch committed entries from. The current peer stays first while it is among them."""
         if self._pieces is not None and self._last is not None:
             sources = [*sources, self._last]  # the peer that offered a snapshot may be the only one that has it
         fresh = sorted(set(sources) - set(self._sources))
@@ -180,26 +186,26 @@ class Puller:
             self._next_at = now
 
     def start(self, now: float, *, patient: bool = True) -> None:
-        """Start pulling: with long polls if `patient`, else with periodic requests that return immediately."""
+        """Start fetching committed entries: with long polls if `patient`, else with periodic non-blocking requests."""
         self._patient = patient
         if not self._running:
             self._running = True
             self._next_at = now
 
     def hurry(self, now: float) -> None:
-        """Send the next pull request now, unless one is in flight."""
+        """Send the next request for committed entries now, unless one is in flight."""
         if self._running and self._asked is None:
             self._next_at = now
 
     def stop(self) -> None:
-        """Stop pulling, and ignore any response that is in flight."""
+        """Stop fetching committed entries from peers, and ignore any response that is in flight."""
         self._running = False
         self._asked = self._due = None
         self._answer_until = self._next_at = ASLEEP
         self._drop_pieces()
 
     def rest(self) -> None:
-        """Stop pulling, and start with another peer next time, because the current one may never respond."""
+        """Stop fetching entries, and start with another peer next time, because the current one may never respond."""
         if self._asked is not None:
             self._put_last(self._asked.to)
         self.stop()
@@ -215,7 +221,7 @@ class Puller:
             self._ask(now)
 
     def take(self) -> Pull | None:
-        """Return the pull request to send, at most once."""
+        """Return the next request for committed entries or a snapshot chunk to send, at most once."""
         due, self._due = self._due, None
         return due
 
@@ -242,7 +248,7 @@ class Puller:
         return self._take_piece(now, answer)
 
     def go_on(self, now: float) -> None:
-        """Schedule the next request, now that the last response is durable."""
+        """Schedule the next request for committed entries, now that the last ones received are on disk."""
         if self._running and self._asked is None and self._next_at == ASLEEP:
             all_stale = self._stale_answers >= max(1, len(self._sources))
             self._next_at = now if self._patient and not all_stale else now + LOOK_AROUND_S
@@ -250,12 +256,12 @@ class Puller:
                 self._put_last(self._last)
 
     def failed(self, now: float, number: int) -> None:
-        """Handle a request that timed out or was refused."""
+        """Handle a request for committed entries or a snapshot chunk that timed out or was refused."""
         if self._asked is not None and number == self._asked.number:
             self._forget(now)
 
     def ask_for_all(self, now: float, number: int) -> None:
-        """Repeat a request from index 0 to the same peer, after it refused this log's position."""
+        """Ask the same peer for its log from the beginning, after it refused to continue from the last local entry."""
         if self._asked is not None and number == self._asked.number:
             self._ask(now, for_all=True)
 

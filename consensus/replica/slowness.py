@@ -27,7 +27,10 @@ Time as a follower does not count: if leading is what slows a node down, leaders
 
 
 class LagMonitor:
-    """Tracks how late an event loop's timers fire. The tolerated lateness scales with `stall_s`."""
+    """Detects from late event-loop timers that this node gets too little CPU to be the Raft leader.
+
+    The tolerated lateness scales with `stall_s`, the length of a stall after which a leader steps down.
+    """
 
     def __init__(self, stall_s: float = STALL_S) -> None:
         self.late_s = LATE_S * stall_s / STALL_S

@@ -78,7 +78,7 @@ def _fields_maker(cls: type, kinds: Mapping[type, Kind], other: Convert) -> Conv
 
 
 class _Source:
-    """Builds the source code of one generated function.
+    """Builds the Python source of one generated function that encodes or decodes a message class.
 
     Only field names and numbers are written into the source. Other values are passed in as generated global names.
     """
@@ -124,7 +124,7 @@ class _Source:
 
 
 class _EncoderSource(_Source):
-    """Generates an encoder's source: expressions that convert each value to its wire form."""
+    """Generates a message encoder's source: expressions that convert each field to a value that msgpack can write."""
 
     def __init__(self, kinds: Mapping[type, Kind]) -> None:
         super().__init__({"kinds": kinds})
@@ -157,7 +157,7 @@ class _EncoderSource(_Source):
 
 
 class _DecoderSource(_Source):
-    """Generates a decoder's source: statements that validate each raw value, and an expression for the decoded one."""
+    """Generates a message decoder's source, which type-checks each value from msgpack and builds the dataclass."""
 
     def __init__(self, kinds: Mapping[type, Kind], other: Convert) -> None:
         super().__init__({"other_than": _other_than, "too_few": _too_few, "damaged": _damaged})
@@ -272,7 +272,10 @@ def _is_record(cls: type) -> bool:
 
 
 def _made_later(make: Callable[[], Convert]) -> Convert:
-    """Defer generating a converter until its first call, because inlining a recursive dataclass would never end."""
+    """Return an encoder or decoder that is generated on its first call.
+
+    Recursive dataclasses need this, because inlining their fields would never end.
+    """
     made: list[Convert] = []
 
     def convert(value: Any) -> Any:

@@ -190,7 +190,7 @@ class ProtocolError(FailedError):
 
 
 def error_classes() -> tuple[type[FreecloudError], ...]:
-    """Return the error classes of this module, base class first, for `rebuild` and the documentation test.
+    """Return all error classes of this module, base class first, to reconstruct remote errors and to test the docs.
 
     A subclass that another package defines reaches a remote caller as the nearest of these classes, with its own code.
     """

@@ -41,7 +41,7 @@ FEW = 6
 
 
 class AdmittedConnection:
-    """The admission record of one accepted connection. Cancelling `scope` evicts the connection."""
+    """An accepted HTTP connection that counts toward the server's limits. Cancelling `scope` evicts it."""
 
     __slots__ = ("address", "connection", "has_left", "scope")
 
@@ -77,7 +77,7 @@ class Admission:
 
     @contextmanager
     def for_outsiders(self) -> Iterator[None]:
-        """Share the process's unreserved file descriptors with its other public servers while the block runs."""
+        """Share one file descriptor budget with the process's other public servers during the block."""
         shared = self._descriptors = _DESCRIPTORS.get(None) or _Descriptors()
         _DESCRIPTORS.set(shared)
         shared.doors.append(self)
@@ -108,7 +108,7 @@ class Admission:
         return None
 
     def leave(self, visitor: AdmittedConnection) -> None:
-        """Stop counting a connection, which is closed or detached. A second call does nothing."""
+        """Stop counting a closed or exempted connection toward the server's limits. A second call does nothing."""
         if visitor.has_left:
             return
         visitor.has_left = True

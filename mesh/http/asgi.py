@@ -97,7 +97,10 @@ def scope_of(exchange: Exchange) -> Scope:
 
 
 def _is_large_view(body: object) -> bool:
-    """Return whether `body` is a large memoryview, which is sent uncopied: its owner waits until the kernel has it."""
+    """Return whether a response body is a memoryview that is large enough to send without copying.
+
+    That is safe because the application waits until the kernel has accepted the bytes.
+    """
     return type(body) is memoryview and len(body) == body.nbytes > SEND_PIECE_BYTES and body.c_contiguous
 
 

@@ -1,4 +1,4 @@
-"""Adaptive sizing of the batch of connections that the reactor serves before it yields to the node's other tasks.
+"""Adapts how many ready connections the HTTP server's epoll loop serves in a batch before it lets other tasks run.
 
 Large batches are efficient, because their responses are written together. But an RPC from another node waits for the
 current batch, and an API request costs four times as much as a proxied one. So a batch is sized to fit a time budget.
@@ -17,7 +17,9 @@ An RPC needs several iterations, and would otherwise wait for one batch in each.
 
 
 class BatchSizer:
-    """Adapts the reactor's batch size. The reactor may serve `length` connections whenever `others_turns` is 0.
+    """Adapts how many ready HTTP connections the epoll loop serves in one batch, so that other tasks are not delayed.
+
+    A batch of `length` connections may start when no loop iterations are reserved for other tasks (`others_turns`).
 
     Args:
         row_s: The time budget for one batch.
@@ -30,12 +32,17 @@ class BatchSizer:
         self._began = self._ended = 0.0
 
     def note_full(self, began: float) -> None:
-        """Record that the batch started at `began` was full, and reserve the next loop iterations for other tasks."""
+        """Reserve the next event-loop iterations for other tasks, after a full batch of HTTP connections was served.
+
+        `began` is the time at which that batch started.
+        """
         self._began = began
         self.others_turns = OTHERS_TURNS
 
     def pass_turn(self, now: float) -> None:
-        """Count an event-loop iteration left to other tasks, and adjust the batch size after the last one.
+        """Count off one event-loop iteration reserved for other tasks between two batches of HTTP connections.
+
+        After the last one, adjust the batch size to fit the time budget.
 
         The first call marks the end of the batch, because the tasks that it woke have run by then.
         """

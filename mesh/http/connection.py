@@ -130,7 +130,10 @@ class HttpConnection:
 
     @property
     def keeps_waiting(self) -> bool:
-        """Whether the client is the cause of the wait: incomplete headers, a slow body, or the penalty queue."""
+        """Whether the connection is stalled by its client, which makes it a candidate for eviction.
+
+        The client has not sent complete headers, sends its body too slowly, or is being throttled.
+        """
         if self._is_in_lane:
             return True
         if self._exchange is not None:
@@ -139,7 +142,9 @@ class HttpConnection:
         return self._request is None and self._underway is None and not is_sending
 
     async def take_turn(self, lane: PenaltyQueue | None = None) -> None:
-        """Wait in the penalty queue, or in `lane` if given. The connection can be evicted while it waits.
+        """Wait in the queue that rate-limits expensive clients, or in the queue `lane` if one is given.
+
+        The connection can be evicted while it waits.
 
         Raises:
             OSError: The client has disconnected, not just half-closed, so its pipelined requests are dropped.
@@ -153,7 +158,7 @@ class HttpConnection:
             self._stream.send_now((b"",))
 
     async def pause(self) -> None:
-        """Sleep briefly if the client's address is penalised, so that other connections run."""
+        """Sleep briefly if the client's address is throttled for misbehaving, so that other connections run."""
         if self._lane.held and not self.draining and await self._lane.pause(self._address):
             self.reached["slow_lane_pause"] += 1
 
@@ -223,7 +228,10 @@ class HttpConnection:
             first, self._exchange, self._address = False, None, own_address
 
     def _judge(self, exchange: Exchange) -> None:
-        """Raise or lower the client's penalty according to the response status. A proxied app's errors add none."""
+        """Throttle the client's address more after a rejected request, and less after a successful one.
+
+        Error responses from a proxied app do not count against the client.
+        """
         own = exchange.refused or self.limits.speaks_for_itself
         if own and exchange.status in UNWELCOME:
             self._lane.send(self._address, COSTLY_TURNS if exchange.status in (408, 413) else REFUSED_TURNS)
@@ -316,7 +324,7 @@ class HttpConnection:
             self.reached["http_head_s" if first else "http_keep_alive_s"] += 1
 
     async def _rest(self, stream: ReactorStream) -> tuple[bool, RequestHead | None]:
-        """Park the task until a request arrives that the fast path does not answer.
+        """Suspend an idle connection's task until a request arrives that the fast-path callback does not answer.
 
         Returns:
             A flag that is False on timeout or drain, and the request if it arrived complete.
@@ -339,7 +347,11 @@ class HttpConnection:
         return True, request
 
     def _look(self) -> None:
-        """Handle data that arrives while the task is parked: pass the request to the fast path, or wake the task."""
+        """Read from an idle connection whose task is suspended.
+
+        Called by the epoll loop when data arrives. Offer a complete request to the fast path, a callback that responds
+        without the task; otherwise wake the task.
+        """
         stream, shortcut = self._resting, self._shortcut
         assert stream is not None
         if self._underway is not None:
@@ -367,11 +379,17 @@ class HttpConnection:
 
     @property
     def rests(self) -> bool:
-        """Whether the connection's task is still parked, so that the fast path still owns the request it accepted."""
+        """Whether the connection's task is still suspended between requests.
+
+        Only then may the fast path, a callback that bypasses that task, respond to a request that it accepted.
+        """
         return self._resting is not None and self._resting.resting
 
     def answer(self, status: int, fields: ResponseFields, body: bytes) -> None:
-        """Send the whole response to a fast-path GET. With headers, it must fit in `limits.SOON_BYTES_MAX`."""
+        """Send the whole response to a GET from a callback, without going through the connection's task.
+
+        With its headers, the response must fit in `limits.SOON_BYTES_MAX`.
+        """
         stream = self._resting
         assert stream is not None and self._underway is not None
         sent = stream.send_soon(whole_answer(status, fields, b"" if fields.dated else date(), body))
@@ -386,7 +404,10 @@ class HttpConnection:
             stream.prolong(stream.reactor.now + self.limits.keep_alive_s)
 
     def hand_over(self) -> None:
-        """Pass a fast-path request back to the normal handler, which finds its state in `Exchange.underway`."""
+        """Wake the connection's task to run the normal handler on a request that a fast-path callback cannot finish.
+
+        The handler finds the callback's progress in `Exchange.underway`.
+        """
         if self._resting is not None:
             self._resting.rouse()
 

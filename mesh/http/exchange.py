@@ -53,7 +53,7 @@ Handler = Callable[["Exchange"], Awaitable[None]]
 
 
 class FastPathRequest(Protocol):
-    """A request that the fast path (`connection.Shortcut`) has accepted but not yet answered."""
+    """An unanswered HTTP request that a callback (`connection.Shortcut`) is serving in place of the normal handler."""
 
     request: RequestHead
 
@@ -62,7 +62,7 @@ class FastPathRequest(Protocol):
 
 
 class ExchangeConnection(Protocol):
-    """The interface of a client connection that an `Exchange` uses."""
+    """The operations of an HTTP client connection that are available while one of its requests is handled."""
 
     endpoints: Endpoints
     limits: HttpLimits
@@ -73,7 +73,7 @@ class ExchangeConnection(Protocol):
         """Wait in the server's penalty queue, which throttles expensive clients."""
 
     async def pause(self) -> None:
-        """Sleep briefly if the client's address is penalised, so that other connections run."""
+        """Sleep briefly if the client's address is throttled for misbehaving, so that other connections run."""
 
     def detach(self) -> None:
         """Take an upgraded connection out of the server's limits: it is not counted, evicted or waited for."""
@@ -117,18 +117,21 @@ class Exchange:
         """Whether the client kept sending a large body after the response, or violated the WebSocket protocol."""
 
     async def take_turn(self) -> None:
-        """Wait in the penalty queue, because the client caused much work with few bytes. Raises PeerGone."""
+        """Wait in the server's rate-limiting queue, because the client caused much work with few bytes.
+
+        Raises PeerGone if the client has disconnected.
+        """
         try:
             await self.connection.take_turn()
         except BROKEN as error:
             raise self._reader.fail(PeerGone("the client disconnected")) from error
 
     async def pause(self) -> None:
-        """Sleep briefly if the client's address is penalised, so that other connections run."""
+        """Sleep briefly if the client's address is throttled for misbehaving, so that other connections run."""
         await self.connection.pause()
 
     def note_reached(self, limit: str) -> None:
-        """Count that the named limit delayed a client or closed an idle connection."""
+        """Increment the server's counter of how often the named limit delayed a client or closed an idle connection."""
         self.connection.reached[limit] += 1
 
     @property
@@ -161,7 +164,10 @@ class Exchange:
         return b"".join(pieces)
 
     def _next_crumb(self) -> bytes:
-        """Return the next buffered body chunk; b"" if there is none or the client must wait in the penalty queue."""
+        """Return the next buffered chunk of the request body, or b"" if there is none.
+
+        Also return b"" once the client has sent so many tiny chunks that it must be throttled first.
+        """
         if self._crumbs >= CRUMBS_A_TURN or not isinstance(piece := self._reader.next_body(), bytes):
             return b""
         self._crumbs += len(piece) < CRUMB_BYTES
@@ -169,9 +175,10 @@ class Exchange:
         return piece
 
     def _with_further_crumbs(self, first: bytes) -> bytes:
-        """Join `first` with the small body chunks that are buffered after it.
+        """Join the request body chunk `first` with the small chunks that are already buffered after it.
 
-        `first` earns no penalty, because one small chunk per read is normal for a slow sender.
+        `first` does not count toward throttling the client, because one small chunk per read is normal for a slow
+        sender.
         """
         pieces = [first]
         with suppress(HttpRefused, PeerGone):  # the reader raises it again after these chunks are consumed
@@ -285,7 +292,7 @@ class Exchange:
 
     @property
     def settled(self) -> bool:
-        """Whether the request and response are complete, so that the connection is reusable without `settle`."""
+        """Whether the request is fully read, the response is fully sent, and the connection can be reused now."""
         return self.finished and self._writer.keep_alive and self._reader.complete
 
     async def settle(self) -> bool:

@@ -114,7 +114,10 @@ def downstream_fields(response: ResponseHead) -> ResponseFields:
 def prefixed_fields(
     response: ResponseHead, request: RequestHead, endpoints: Endpoints, prefix: bytes
 ) -> ResponseFields:
-    """Like `downstream_fields`, but keep redirects and cookies under the prefix that was cut off the request's path."""
+    """Return the response headers to send to the client for a proxied app that is served under a path prefix.
+
+    The prefix was stripped from the request's path, so it is added to redirects and cookie paths.
+    """
     fields = downstream_fields(response)
     if not prefix or (b"location:" not in fields.lines and b"set-cookie:" not in fields.lines):
         return fields

@@ -60,7 +60,7 @@ LENGTH_MAX = 2**63 - 1
 
 
 class _Lines:
-    """llhttp's callbacks for one head."""
+    """Collects the header names and values that the llhttp parser reports for one HTTP request."""
 
     __slots__ = ("fields",)
 

@@ -142,7 +142,10 @@ class RequestReader(_Reader):
         return request
 
     def read_whole(self, piece: bytes) -> RequestHead | None:
-        """Parse `piece` if it is exactly one bodyless request. On None, the caller must pass it to `receive`."""
+        """Parse received bytes without buffering them, if they are exactly one HTTP request without a body.
+
+        Otherwise return None, and the caller must buffer them with `receive`.
+        """
         inbox = self._inbox
         if not self.complete or inbox.bytes_held or inbox.ended or piece.find(b"\r\n\r\n") != len(piece) - 4:
             return None

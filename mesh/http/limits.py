@@ -19,7 +19,10 @@ SOON_BYTES_MAX = 64 * KIB
 
 @dataclass(frozen=True, slots=True)
 class GatewayMode:
-    """Settings of a public gateway's server, whose per-address limits apply to the client that a proxy reports."""
+    """HTTP server settings for a gateway (a node with a public URL), which may be behind a reverse proxy.
+
+    Per-address limits then apply to the client address that the proxy reports.
+    """
 
     is_https: bool = False  # TLS ends in front of the server, so plain connections carry HTTPS requests
     private_peers_are_edge: bool = False

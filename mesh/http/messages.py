@@ -22,7 +22,7 @@ class Framing(Enum):
 
 
 class Signal(Enum):
-    """The result of an HTTP parser call that has no data to return."""
+    """Why an HTTP parser returned no data: it needs more input, the message has ended, or the peer has closed."""
 
     NEED_DATA = "need-data"  # feed the parser more bytes
     END = "end"  # the message is complete
@@ -31,7 +31,10 @@ class Signal(Enum):
 
 @dataclass(slots=True)
 class RequestFields:
-    """A request's parsed headers. Requests with equal headers share one instance, so only `onward` may be modified."""
+    """An HTTP request's parsed headers, in one instance that all requests with equal headers share.
+
+    Only `onward`, the cache of the header lines that the proxy forwards, may be modified.
+    """
 
     method: str
     headers: Headers
@@ -83,7 +86,10 @@ AnswerHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
 
 @dataclass(slots=True)
 class ResponseHead:
-    """A parsed status line and headers. Equal heads share one instance, so only `onward` may be modified."""
+    """An HTTP response's parsed status line and headers, in one instance that all equal responses share.
+
+    Only `onward`, the cache of the headers that the proxy forwards, may be modified.
+    """
 
     status: int
     reason: bytes

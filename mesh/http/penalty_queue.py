@@ -42,14 +42,17 @@ UNWELCOME = frozenset((400, 401, 403, 408, 411, 413, 414, 429, 431))
 
 @dataclass(slots=True)
 class _Penalty:
-    """The penalty of one client address: when it expires, and how many successful requests would lift it."""
+    """The throttling of one client address: when it expires, and how many successful requests would end it."""
 
     until: float = 0.0
     debt: int = 0
 
 
 class PenaltyQueue:
-    """One server's rate-limited penalty queue. An address has one place in it, however many connections it has."""
+    """A queue that rate-limits an HTTP server's misbehaving clients, such as those with recently rejected requests.
+
+    A client address has one place in the queue, however many connections it has.
+    """
 
     def __init__(self) -> None:
         self.held: dict[str, _Penalty] = {}
@@ -63,7 +66,7 @@ class PenaltyQueue:
         """Whether throttling is disabled, because the server is shutting down."""
 
     def send(self, address: str, turns: int = REFUSED_TURNS) -> None:
-        """Penalise an address for ten seconds, or until it makes enough successful requests. "" is ignored."""
+        """Throttle a client address for ten seconds, or until it makes enough successful requests. "" is ignored."""
         if address:
             self._next_counts = max(self._next_counts, turns)
             held = self.held.pop(address, None) or _Penalty()
@@ -74,7 +77,7 @@ class PenaltyQueue:
                 del self.held[next(iter(self.held))]
 
     def redeem(self, address: str) -> None:
-        """Reduce an address's penalty after a successful request."""
+        """Credit a throttled client address with a successful request. Enough of them end the throttling."""
         held = self.held.get(address)
         if held is not None:
             held.debt -= 1
@@ -82,7 +85,7 @@ class PenaltyQueue:
                 del self.held[address]
 
     def holds(self, address: str) -> bool:
-        """Return whether the address has an unexpired penalty."""
+        """Return whether requests from this client address are currently throttled."""
         held = self.held.get(address)
         if held is None:
             return False
@@ -92,14 +95,14 @@ class PenaltyQueue:
         return False
 
     async def pause(self, address: str) -> bool:
-        """Sleep briefly if the address is penalised, and return whether it was."""
+        """Sleep briefly if the client address is throttled, and return whether it was."""
         if self.is_open or not self.holds(address):
             return False
         await trio.sleep(PAUSE_S)
         return True
 
     async def take_turn(self, address: str) -> float:
-        """Wait for the address's next time slot, or until its penalty ends. Return the seconds waited."""
+        """Wait until the rate limit lets this client proceed, or its throttling ends. Return the seconds waited."""
         began = trio.current_time()
         held = self.held.get(address)
         async with self._places.setdefault(address, trio.Lock()):

@@ -98,7 +98,10 @@ class Reactor:
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """Batch the `send_soon` writes made inside the block, and flush them at its end. For use outside callbacks."""
+        """Collect the socket writes that `send_soon` queues inside the block, and flush them together at its end.
+
+        For use outside epoll callbacks, whose writes are already batched.
+        """
         self._is_telling = True
         try:
             yield
@@ -107,7 +110,7 @@ class Reactor:
             self._is_telling = False
 
     def wait_until(self, deadline: float) -> None:
-        """Make sure that the next scan for expired reads runs no later than `deadline`."""
+        """Make the timer that times out waiting socket reads fire no later than `deadline`."""
         if deadline < self.nearest:
             self.nearest = self._sweep.deadline = deadline
 
@@ -153,7 +156,9 @@ class Reactor:
 
 @asynccontextmanager
 async def reacting(row_s: float = ROW_S) -> AsyncIterator[Reactor | None]:
-    """Run a reactor for the whole block, even during cancellation. Yield None if the system has no epoll.
+    """Run and yield an epoll dispatcher for HTTP connections, or yield None if the system has no epoll.
+
+    It runs until the block ends, even during cancellation.
 
     Args:
         row_s: The time budget for one batch of ready connections.
@@ -269,7 +274,9 @@ class ReactorStream:
         return self._ending
 
     async def rest(self, on_ready: Callable[[], None] | None, deadline: float) -> bool:
-        """Park the task while `on_ready` handles incoming data. Without a callback, data or EOF wakes the task.
+        """Suspend the calling task while the callback `on_ready` handles the socket's incoming data.
+
+        Without a callback, data or EOF wakes the task.
 
         Returns:
             True if woken by data or `rouse`. False after `interrupt` or at the deadline, which `prolong` can move.
@@ -283,17 +290,17 @@ class ReactorStream:
         return self._has_come
 
     def rouse(self) -> None:
-        """Wake the task that is parked in `rest`, which then returns True."""
+        """Wake the task that is waiting on this socket, as if data had arrived: its `rest` call returns True."""
         self._wake(True)
 
     def prolong(self, deadline: float) -> None:
-        """Move the waiting reader's deadline."""
+        """Change the deadline of the task that is waiting to read from this socket."""
         self._until = deadline
         if deadline < self.reactor.nearest:
             self.reactor.wait_until(deadline)
 
     def interrupt(self) -> None:
-        """Wake the waiting reader as if its deadline had passed."""
+        """Wake the task that is waiting to read from this socket, as if its deadline had passed."""
         self._interrupted = True
         self._wake(False)
 
@@ -432,7 +439,10 @@ class ReactorStream:
             self.reactor.watch_room(self._sock)
 
     def expire(self, now: float) -> float:
-        """Wake the reader if its deadline has passed. Return the deadline that is still pending, or infinity."""
+        """Time out the task that waits to read from this socket, if its deadline has passed.
+
+        Return the deadline that is still pending, or infinity.
+        """
         if self._waiter is None:
             return inf
         if self._until <= now:

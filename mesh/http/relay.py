@@ -94,26 +94,32 @@ class RequestBody:
 
     @property
     def small(self) -> bool:
-        """Whether the body is known to fit the replay buffer. Such a body is read in full before it is forwarded."""
+        """Whether the request body is known to be small enough to keep in memory for a retry.
+
+        Such a body is read in full before it is forwarded to the upstream.
+        """
         request = self._exchange.request
         return request.framing is Framing.NONE or (
             request.framing is Framing.LENGTH and request.content_length <= REPLAY_BYTES_MAX
         )
 
     async def whole(self) -> bytes:
-        """Read and return the entire body, which must fit the replay buffer."""
+        """Read and return the entire request body, which must be small enough to keep in memory for a retry."""
         while not self.complete:
             await self.next()
         return b"".join(self._kept)
 
     def take_arrived(self) -> None:
-        """Buffer the body bytes that came with the headers, before the first attempt. They may be the whole body."""
+        """Buffer the request body bytes that came with the headers, before the first attempt to proxy the request.
+
+        They may be the whole body.
+        """
         if piece := self._exchange.receive_arrived(REPLAY_BYTES_MAX):
             self._kept, self._kept_bytes = [piece], len(piece)
         self.complete = self._exchange.body_complete
 
     def kept(self) -> list[bytes]:
-        """Return the body data that earlier attempts read, which a retry must send first."""
+        """Return the request body bytes that earlier proxy attempts read, which a retry must send first."""
         assert self.replayable, "a body that was not kept cannot be sent again"
         return list(self._kept)
 
@@ -331,7 +337,10 @@ class _RelayAttempt:
         await self._stream_body()
 
     async def _gather(self, length: int) -> None:
-        """Wait briefly for the whole body of a short response, if the request could be sent again."""
+        """Wait briefly for the whole body of a short upstream response, if the request is safe to retry.
+
+        If the upstream fails during this wait, the client has received nothing, so a retry is still possible.
+        """
         if self._reader.complete or not self._body.small or self._exchange.request.method not in SAFE_METHODS:
             return
         deadline, failure = trio.current_time() + GATHER_S, None

@@ -146,7 +146,11 @@ class HttpServer:
         self._scope.cancel()
 
     async def finish(self, deadline: float, is_endless: Callable[[RequestHead], bool] = lambda request: False) -> None:
-        """Take no more requests, and wait for open ones, except upgraded and endless ones. Nothing is cut off."""
+        """Stop taking requests, and wait until the running ones finish or the deadline passes.
+
+        None is cut off. Upgraded connections, and the never-ending requests that `is_endless` selects, are not waited
+        for.
+        """
         self._draining = self._lane.is_open = self._overdue.is_open = True
         self._accepting.cancel()
         for connection in tuple(self._connections):
@@ -180,7 +184,10 @@ class HttpServer:
     async def serve_stream(
         self, stream: ByteStream, endpoints: Endpoints, *, visitor: AdmittedConnection | None = None
     ) -> None:
-        """Serve one connection until it closes. Without a `visitor`, it does not count toward connection limits."""
+        """Serve HTTP on one connection until it closes.
+
+        It counts toward the connection limits only if its admission record is passed as `visitor`.
+        """
         connection = HttpConnection(
             stream,
             endpoints,
@@ -290,7 +297,10 @@ class HttpServer:
 
 
 def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:
-    """Mark a new connection's endpoints as HTTPS, a trusted proxy or a provider's edge, according to the settings."""
+    """Add to a new connection's address information what the settings say about proxies in front of the server.
+
+    This marks it as HTTPS if TLS ends at a proxy, and its peer as a trusted proxy or a hosting provider's proxy.
+    """
     if endpoints.client is None:
         return endpoints
     peer, gateway = endpoints.client[0], limits.gateway
@@ -312,7 +322,10 @@ def _reserving(handler: Handler, reserved: Handler) -> Handler:
 
 
 def _limiting_visitors(handler: Handler, requests_max: int) -> Handler:
-    """Limit each visitor behind a proxy to as many requests at once as a direct client may have connections."""
+    """Wrap a handler to reject, with 429, a client behind a proxy that has too many concurrent requests.
+
+    The limit equals the number of connections that a direct client may have.
+    """
     requests: Counter[str] = Counter()
 
     async def handle(exchange: Exchange) -> None:

@@ -74,7 +74,7 @@ async def choose_context(stream: trio.SocketStream, choose: ChooseContext) -> tu
 
 
 async def is_local_plain(stream: trio.SocketStream) -> bool:
-    """Check whether a client on this machine begins with an HTTP method. The caller sets the deadline."""
+    """Return whether a client of a TLS port is on this machine and sends plain HTTP. The caller sets the deadline."""
     try:
         peer, own = stream.socket.getpeername()[0], stream.socket.getsockname()[0]
         if peer != own and not peer.removeprefix("::ffff:").startswith("127."):

@@ -1,4 +1,4 @@
-"""Finds the original client (the visitor) of a request that came through a proxy, an edge or an untrusted node."""
+"""Finds the original client (the visitor) of an HTTP request that a reverse proxy or an untrusted node forwarded."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ _WITH_PORT = re.compile(r"\[([^\]]*)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
 
 
 def visitor_endpoints(request: RequestHead, endpoints: Endpoints, proxies: tuple[Network, ...]) -> Endpoints:
-    """Return a request's endpoints with the visitor as the client, if the connection's peer names a valid one.
+    """Return a proxied request's addresses with the original client in place of the proxy, if a header names one.
 
-    A provider's edge passes on whatever headers the visitor sent, so only the entries that it appends are believed.
+    An invalid address is ignored. A hosting provider's proxy passes on whatever headers the client sent, so only the
+    entries that it appends are believed.
     """
     if endpoints.via is Via.GATEWAY:
         return _resolve(endpoints, (request.header(VISITOR_FIELD) or b"",), (), b"")

@@ -82,7 +82,10 @@ class _WebSocketSession:
             raise failure
 
     async def _part(self, code: int) -> None:
-        """Clean up after the application returns: reject a pending handshake, or close and briefly await the reply."""
+        """End the WebSocket after the ASGI application returns.
+
+        Reject a handshake that is still pending, or send a close frame and wait briefly for the client's reply.
+        """
         exchange = self._exchange
         if self._stream is None:
             if not exchange.started and code == 1000:

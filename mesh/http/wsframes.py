@@ -77,7 +77,7 @@ class WebSocketMachine:
             self._take_events()
 
     def go_on(self) -> None:
-        """Resume parsing after the pause that many small frames caused."""
+        """Resume parsing buffered WebSocket frames. Parsing pauses after many small frames, to let other tasks run."""
         self.wants_turn = False
         if not self._over:
             self._take_events()

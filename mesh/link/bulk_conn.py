@@ -93,7 +93,10 @@ class BulkConnection:
         return length + self._sealing.encrypt(_nonce(self._sent), message, length)
 
     def _sealed_into(self, room: memoryview, size: int, *parts: bytes) -> memoryview:
-        """Encrypt the parts into a buffer without joining them. The setup costs as much as encrypting 100 KiB."""
+        """Encrypt `parts` as one length-prefixed message into the buffer `room`, without concatenating them first.
+
+        Setting up the incremental cipher costs as much as encrypting 100 KiB.
+        """
         self._sent += 1
         _LENGTH.pack_into(room, 0, size)
         cipher = Cipher(self._sealing_key, modes.GCM(_nonce(self._sent))).encryptor()
@@ -154,7 +157,7 @@ def _nonce(number: int) -> bytes:
 
 
 async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> BulkConnection:
-    """Run the client side of the bulk connection handshake. The caller sets the timeout.
+    """Run the client's handshake on an extra connection to a peer for large RPCs. The caller sets the timeout.
 
     Args:
         tls: A TLS stream that has not done its handshake yet.
@@ -180,7 +183,9 @@ async def begin_line(tls: TlsStream, certificate: bytes, boot_nonce: bytes) -> B
 
 
 async def read_opening(tls: TlsStream) -> tuple[bytes, bytes, bytes]:
-    """Read the client's bulk connection handshake, and return its boot nonce, the client's key and the server's key.
+    """Read the client's handshake on a connection for large RPCs.
+
+    Return the random id of the client node's current run, and the keys with which the client and the server encrypt.
 
     Raises:
         ProtocolError: The handshake is malformed.
@@ -207,7 +212,7 @@ async def _exactly(tls: TlsStream, count: int) -> bytes:
 
 
 def call_head(method_name: bytes, remaining_ms: int) -> bytes:
-    """Encode the header that precedes a request on a bulk connection.
+    """Encode the header (timeout and method name) that precedes a request on a connection for large RPCs.
 
     Args:
         method_name: The name with its one-byte length prefix.
@@ -217,7 +222,7 @@ def call_head(method_name: bytes, remaining_ms: int) -> bytes:
 
 
 def read_call(message: memoryview) -> tuple[int, str, memoryview]:
-    """Split a call from a bulk connection into its remaining milliseconds, method name and request body.
+    """Split a large RPC's request message into the milliseconds until its deadline, its method name and its body.
 
     Raises:
         ProtocolError: The message is malformed.

@@ -127,7 +127,7 @@ class BulkPool:
 
 
 class _PooledConnection:
-    """A pooled bulk connection. A task reads it continuously, so that a close is detected even while it is idle.
+    """A pooled connection for large RPCs. A task always reads it, so that a close is detected even while it is idle.
 
     Args:
         idle: The pool's idle list, to which the connection returns after each call.
@@ -168,7 +168,10 @@ class _PooledConnection:
                 await self._line.aclose()
 
     async def ask(self, method: Method[Any, Any], request: Sequence[bytes], deadline: float) -> memoryview | None:
-        """Make one call. Return None if the request was not fully sent. Cancellation closes the connection."""
+        """Send one RPC on this connection and return the encoded reply, or None if the request was not fully sent.
+
+        Cancellation closes the connection.
+        """
         self.scope.deadline = inf
         self._reply_bytes_max = max(method.message_bytes_max, FAILURE_BYTES_MAX)
         waiting: OneShotFuture[memoryview | FreecloudError] = OneShotFuture()

@@ -1,4 +1,4 @@
-"""CPU pacing and reusable buffers for large messages, shared by all bulk connections of an event loop."""
+"""Paces the encryption of large RPC messages and reuses their buffers, across all connections of an event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The interface of a link as its streams, unary calls and bulk connections use it."""
+"""The interface through which streams and RPCs use a link, the multiplexed connection between two nodes."""
 
 from __future__ import annotations
 

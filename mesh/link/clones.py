@@ -20,7 +20,7 @@ ANY_START = b"any"
 
 
 def same_start(one: Hello, other: Hello) -> bool:
-    """Return whether two hello messages come from the same boot of a node."""
+    """Return whether two handshake messages come from the same run of a node, not from a restart or a clone."""
     return (one.boot_counter, one.boot_nonce) == (other.boot_counter, other.boot_nonce)
 
 

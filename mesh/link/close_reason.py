@@ -49,7 +49,7 @@ class RejectedByPeer(RefusedError):
 
 
 def last_word_frame(word: LastWord) -> bytes:
-    """Encode a close reason as a frame."""
+    """Encode the final frame of a connection, which gives the peer the reason why it is rejected permanently."""
     return encode_frame(FrameKind.LAST_WORD, WORDS.encode(word))
 
 

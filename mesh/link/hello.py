@@ -1,4 +1,6 @@
-"""The first message from each end of a link: the sender's node id, mesh, epoch, applied log index and boot.
+"""The hello: the handshake message that two nodes send each other first on a new connection.
+
+It names the sender's node id, mesh, epoch (raised by `freecloud recover`), applied Raft index and current run.
 
 It is sent only after the peer's certificate is found in the trust store, so non-members never see it.
 """
@@ -23,7 +25,10 @@ _RECEIVE_BYTES = 32 * 1024
 @LINK.message("link.hello")
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """A node's description of itself when a link opens. The end with the lower log index catches up before serving."""
+    """The handshake message in which a node describes itself to a peer on a new connection.
+
+    The node that has applied less of the cluster's Raft log catches up before it serves the other's RPCs.
+    """
 
     mesh_id: MeshId
     node_id: NodeId
@@ -42,7 +47,7 @@ FOREIGN = "link.foreign"
 
 @dataclass(slots=True)
 class HelloResult:
-    """The result of the hello exchange: the peer's hello, the frame decoder, and the frames that arrived with it."""
+    """A peer's handshake message, the frames that arrived right after it, and the decoder for further frames."""
 
     hello: Hello
     decoder: FrameDecoder
@@ -50,7 +55,7 @@ class HelloResult:
 
 
 async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> HelloResult:
-    """Send this node's hello and wait for the peer's. The caller sets the timeout.
+    """Send this node's handshake message (hello) and wait for the peer's. The caller sets the timeout.
 
     Args:
         tls: An established TLS stream whose peer certificate is in the trust store.
@@ -58,7 +63,7 @@ async def exchange_hellos(tls: TlsStream, own: Hello, expected: NodeId) -> Hello
         expected: The node that owns the peer's certificate.
 
     Raises:
-        Dismissed: The peer knows this node and has rejected it permanently.
+        RejectedByPeer: The peer knows this node and has rejected it permanently.
         RefusedError: The peer does not know this node (`STRANGER`), or belongs to another mesh (`link.foreign`).
         UnreachableError: The connection ended.
         ProtocolError: The first frame is not a valid hello, or names another node.

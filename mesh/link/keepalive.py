@@ -74,11 +74,14 @@ class KeepAlive:
         return payload
 
     def is_dead(self, now: float) -> bool:
-        """Return whether the peer has been silent too long. Call `tick` first, which discounts a local stall."""
+        """Return whether the peer has been silent for so long that the connection counts as dead.
+
+        Call `tick` first, so that a pause of this process is not mistaken for the peer's silence.
+        """
         return now >= self._dead_at()
 
     def allowance_s(self) -> float:
-        """Return how much longer than on a LAN an answer may take on this link."""
+        """Return the seconds to add to a timeout for this connection's latency: two round trips, up to a cap."""
         return min(ALLOWANCE_S_MAX, 2 * self.rtt_s)
 
     def doubtful_at(self) -> float:

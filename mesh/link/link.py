@@ -61,7 +61,10 @@ STREAMS_OF_LANE = {Priority.CONSENSUS: 32, Priority.CONTROL: 96, Priority.BULK: 
 
 @dataclass(frozen=True, slots=True)
 class LinkOver:
-    """How a link ended. `by_kernel`: the peer's kernel closed it (FIN or RST), so its process is likely gone."""
+    """Why a connection to another node ended.
+
+    `by_kernel` means that the peer's kernel closed it (FIN or RST), so the peer's process is likely gone.
+    """
 
     by_kernel: bool
     why: str
@@ -69,7 +72,7 @@ class LinkOver:
 
 
 def _refused(error: ProtocolError | UpgradeNeeded) -> LinkOver:
-    """Convert an error in the peer's input to a `LinkOver`. A peer with a newer version is not counted as faulty."""
+    """Describe the end of a connection whose peer sent unreadable data. A newer version does not count as a fault."""
     return LinkOver(False, str(error), "" if isinstance(error, UpgradeNeeded) else error.stable_code)
 
 
@@ -83,7 +86,7 @@ class LinkHandler(Protocol):
         """Handle a one-way message without blocking."""
 
     def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        """Handle a single-frame unary call, and respond through `questions` now or later."""
+        """Handle a peer's RPC request that fits in one frame. Reply with `questions.answer`, now or later."""
 
     def take_last_word(self, link: Link, word: LastWord) -> None:
         """Handle the close reason with which the peer rejected this node."""
@@ -178,7 +181,7 @@ class Link:
         return self._over
 
     async def acquire(self, lane: Priority) -> None:
-        """Wait for a free call slot at this priority. `release` frees the slot."""
+        """Wait for one of the slots that limit concurrent RPCs to this peer at this priority. `release` frees it."""
         await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled caller must send nothing
         try:
             self._slots[lane].acquire_nowait()
@@ -260,7 +263,7 @@ class Link:
             self._rouse()
 
     def _rouse(self) -> None:
-        """Wake the writer task."""
+        """Wake the task that writes queued frames to the connection."""
         self._parked = False
         self._woken.set()
 
@@ -349,7 +352,7 @@ class Link:
             self._rouse()
 
     def _owe(self) -> None:
-        """Wake the writer task to flush the remainder of a partial `try_send`."""
+        """Wake the connection's writer task to send the bytes that a non-blocking write left unsent."""
         self._owes = True
         self._rouse()
 

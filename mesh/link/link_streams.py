@@ -139,7 +139,10 @@ class MuxStream:
             self._link.wake()
 
     def spare(self) -> None:
-        """Minimize buffering in both directions, because the stream carries a relayed link with its own priorities."""
+        """Minimize this stream's buffering in both directions.
+
+        For a stream that relays a whole node-to-node connection, whose urgent frames must not wait behind a buffer.
+        """
         self._queue_bytes = SPARING_QUEUE_BYTES
         self._link.mux.spare(self._number)
 

@@ -51,7 +51,7 @@ LinkEvent = LinkOpened | LinkClosed | LinksLagged
 
 
 def newer_wins(*, old: Transport, new: Transport, old_dialled: bool, new_dialled: bool, smaller_here: bool) -> bool:
-    """Return whether a second link to the same run of a peer replaces a first one that still works.
+    """Return whether a second connection to the same peer process replaces a first one that still works.
 
     Args:
         old, new: The transports of the two links.
@@ -87,7 +87,7 @@ class LinkTable:
         return tuple(self._all)
 
     def prefers(self, old: Link, transport: Transport, dialled: bool) -> bool:
-        """Return whether a new link of this kind would replace `old`."""
+        """Return whether a new connection to a peer, with this transport and direction, would replace the old one."""
         return newer_wins(
             old=old.transport,
             new=transport,

@@ -185,7 +185,10 @@ class Mux:
         return self._lanes[lane].notices
 
     def retire(self) -> None:
-        """Stop opening streams and send GOAWAY. `CloseWanted` follows once both sides did so and all calls ended."""
+        """Begin a graceful close: stop opening streams and send GOAWAY.
+
+        A `CloseWanted` event follows once both sides have sent GOAWAY and all calls have ended.
+        """
         if not self._retired_here:
             self._retired_here = self.retiring = True
             self._close_if_drained()

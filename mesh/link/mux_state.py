@@ -59,7 +59,7 @@ class StreamState:
 
 
 class PriorityState:
-    """The state of one priority: its flow-control windows, one-way messages and round-robin queue of streams."""
+    """A multiplexed connection's state for one priority level: flow-control windows and queues of data to send."""
 
     def __init__(self, lane: Priority, config: MuxConfig) -> None:
         self._config = config
@@ -111,5 +111,5 @@ class PriorityState:
         return credit
 
     def forget(self, stream: StreamState) -> None:
-        """Return an ended stream's window growth to the budget that all streams of the priority share."""
+        """Release the extra receive window that an ended stream gained, for other streams of its priority to use."""
         self._widened_bytes -= stream.widened_bytes

@@ -27,7 +27,10 @@ WAIT_S_MIN = 0.001
 
 
 class TailProbe:
-    """A state machine that schedules one link's tail loss probes. Calling `sent` is needed only while `is_lossy`."""
+    """Schedules a small frame after each burst on a lossy connection, so that TCP detects a lost last packet quickly.
+
+    It does no I/O. The caller needs to report its writes to `sent` only while `is_lossy` is true.
+    """
 
     def __init__(self) -> None:
         self.is_lossy = False
@@ -38,7 +41,10 @@ class TailProbe:
         self._due = ASLEEP
 
     def observe(self, now: float, losses: Losses) -> None:
-        """Update `is_lossy` and the probe delay from the transport's statistics. Called periodically."""
+        """Update from TCP's statistics whether the connection loses packets, and how soon a loss probe follows a send.
+
+        Called periodically.
+        """
         if losses.lost > self._lost:
             self._before, self._lost_at = (self._lost, self._lost_at), now
         elif losses.lost <= self._before[0]:
@@ -49,7 +55,7 @@ class TailProbe:
         self._wait_s = max(WAIT_S_MIN, losses.rtt_s_min / 2)
 
     def sent(self, now: float) -> None:
-        """Reschedule the probe after a regular send, which itself acts as a probe for all earlier packets."""
+        """Reschedule the packet-loss probe after a regular send, which itself lets TCP detect any earlier loss."""
         self._due = now + self._wait_s if self.is_lossy and now < self._sent_at + BUSY_S else ASLEEP
         self._sent_at = now
 
@@ -57,7 +63,7 @@ class TailProbe:
         return self._due
 
     def tick(self, now: float) -> bool:
-        """Return whether to send a probe now."""
+        """Return whether to send a probe now: a small frame that lets TCP detect the loss of the previous packet."""
         if now < self._due:
             return False
         self._due = ASLEEP

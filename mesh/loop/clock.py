@@ -36,7 +36,10 @@ class Alarm:
 
 
 class NodeClock(trio.abc.Clock, trio.abc.Instrument):
-    """A trio clock that also fires alarms and polls busy sockets. `run` installs it as both clock and instrument."""
+    """A trio clock that also fires timer callbacks and polls busy sockets, bypassing trio's scheduler.
+
+    `mesh.loop.clock.run` installs it as both the clock and an instrument of the event loop.
+    """
 
     def __init__(self, read: Callable[[], float] = boottime) -> None:
         self._read = read

@@ -21,8 +21,9 @@ T = TypeVar("T")
 
 
 class DedicatedThread:
-    """A dedicated thread that runs one job at a time: `async with DedicatedThread("log") as thread: await
-    thread.run(…)`.
+    """A worker thread that runs one blocking job at a time for a trio task.
+
+    Usage: `async with DedicatedThread("log") as thread: await thread.run(…)`.
     """
 
     def __init__(self, name: str) -> None:
@@ -74,9 +75,9 @@ class DedicatedThread:
         return True
 
     async def pass_on(self, is_routine: Callable[[], bool], ended: Callable[[], None]) -> None:
-        """Handle job completions in a callback, bypassing trio's scheduler, until a job fails or is not routine.
+        """Call `ended` after each of the thread's jobs, without waking the calling task, until a job needs that task.
 
-        The caller then collects that job with `finished`.
+        A job does if it fails or `is_routine` returns False. The caller then collects its result with `finished`.
 
         Args:
             is_routine: Returns whether calling `ended` is enough to handle the job that just succeeded.
@@ -139,7 +140,10 @@ class _Work(Generic[T]):
         return self._error is not None
 
     def ends_within(self, limit_s: float) -> bool:
-        """Block until the job ends. Return False on timeout; completion is then signalled through the pipe."""
+        """Block until the worker thread finishes this job, or return False after `limit_s`.
+
+        After a timeout, the thread reports completion through the pipe that wakes the event loop.
+        """
         if self._end.acquire(timeout=limit_s):
             return True
         try:
@@ -149,7 +153,7 @@ class _Work(Generic[T]):
         return False
 
     def was_watched(self) -> bool:
-        """Release the caller that is blocked on this job in `ends_within`, and return whether there was one."""
+        """Unblock the thread that is waiting synchronously for this job to end, and return whether there was one."""
         try:
             self._watching.pop()
         except IndexError:

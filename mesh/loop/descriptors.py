@@ -24,6 +24,9 @@ def raise_limit() -> None:
 
 
 def is_for_outsiders(descriptor: int, kept: int = KEPT) -> bool:
-    """Return whether a client connection may use this descriptor, because it is below the `kept` reserved ones."""
+    """Return whether a client connection may use this file descriptor.
+
+    The last `kept` descriptors under the process's limit are reserved for the node's own files and connections.
+    """
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return soft == resource.RLIM_INFINITY or descriptor < soft - kept

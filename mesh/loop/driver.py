@@ -43,7 +43,10 @@ class Driver(Generic[OutputT]):
             self._sleep.wake()
 
     def hurry(self) -> None:
-        """Perform the state machine's output inline, for low latency. Due timers are left to the driver's task."""
+        """Carry out the state machine's pending effects in the calling task, for low latency.
+
+        Timers that are due are left to the background task that drives the machine.
+        """
         if self._sleep.is_sound:
             self._perform(self._machine.take_output())
             self._sleep.shorten(self._machine.next_deadline())

@@ -52,7 +52,10 @@ class DirectPoller:
 
     @property
     def trio_waits_for_idleness(self) -> bool:
-        """Whether a task, usually a test, waits for all tasks to block. trio must then do the sleeping itself."""
+        """Whether a task, usually a test, is waiting for all other tasks to block.
+
+        The event loop must then sleep in trio instead of in this poller, so that trio can detect the idleness.
+        """
         return bool(self._trio.waiting_for_idle)
 
     def settle(self) -> None:

@@ -50,7 +50,10 @@ class Sleep:
 
     @property
     def ends_soon(self) -> bool:
-        """Whether the sleep ends within `SOON_S`. A deadline that every input postpones needs updating only then."""
+        """Whether the sleeping task is due to wake within `SOON_S` seconds.
+
+        A caller that postpones the wake-up on every input can skip doing so until this is true.
+        """
         return self.is_sound and self._due < self._now() + SOON_S
 
     async def until(self, due: float) -> float:

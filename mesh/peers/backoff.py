@@ -8,7 +8,7 @@ BACKOFF_S_MAX = 5.0
 
 
 def backoff_s(failures: int, jitter: float) -> float:
-    """Return the pause after this many failures in a row to get any link."""
+    """Return the seconds to wait before dialling a peer again, after this many consecutive failures to connect."""
     return doubled_s(BACKOFF_S_MIN, failures - 1, BACKOFF_S_MAX, jitter) if failures else 0.0
 
 

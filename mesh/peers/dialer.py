@@ -1,4 +1,4 @@
-"""Runs the connection attempts that each peer's `mesh.peers.path_finder` asks for, and turns them into links."""
+"""Opens connections to other nodes, by the addresses and relays that `mesh.peers.path_finder` chooses."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ GATEWAYS_KEPT_MAX = 16
 
 
 def is_final(error: FreecloudError) -> bool:
-    """Return whether an authenticated peer's answer would be the same on every path."""
+    """Return whether a handshake error is a rejection that trying the peer's other addresses or relays cannot fix."""
     return isinstance(error, RejectedByPeer) or error.stable_code in (STRANGER, FOREIGN, SENT_AWAY)
 
 
 class PeerPaths:
-    """The dialling state for one peer: its addresses, path finder, running attempts and waiting callers."""
+    """The state of connecting to one peer: its addresses, retry schedule, running attempts and waiting callers."""
 
     def __init__(self, node_id: NodeId, finder: PathFinder) -> None:
         self.node_id = node_id
@@ -203,7 +203,10 @@ class Dialer:
             self._wake(paths)
 
     def link_changed(self, node_id: NodeId, why: str = "") -> None:
-        """Update the peer's path finder after its link opened, was replaced or closed. `why` explains a close."""
+        """Update the dialling state for a peer after its connection opened, was replaced or closed.
+
+        `why` is the reason for a close.
+        """
         if self._trust.get(node_id) is None:
             return
         paths, link, now = self.paths(node_id), self._links.get(node_id), trio.current_time()
@@ -282,7 +285,7 @@ class Dialer:
             self._nursery.start_soon(self._drive, self._nursery, paths)
 
     async def _drive(self, nursery: trio.Nursery, paths: PeerPaths) -> None:
-        """Start and cancel connection attempts as the path finder directs, until it has no timer left."""
+        """Start and cancel the connection attempts to one peer as they become due, until nothing more is scheduled."""
         try:
             while self._peers.get(paths.node_id) is paths and (peer := self._trust.get(paths.node_id)) is not None:
                 paths.wake_driver = woken = trio.Event()
@@ -305,7 +308,7 @@ class Dialer:
             paths.wake_driver = None
 
     def _refreshed(self, paths: PeerPaths) -> PathFinder:
-        """Give the finder the current addresses and the state of the current link."""
+        """Return the state machine that schedules dials to a peer, updated with its addresses and connection."""
         self.link_changed(paths.node_id, "the peer closed the connection")
         if paths.finder.is_searching and paths.link is not None and not paths.link.is_silent():
             paths.finder.link_recovered()
@@ -314,7 +317,7 @@ class Dialer:
     # One attempt.
 
     async def _attempt(self, peer: TrustedPeer, paths: PeerPaths, path: Path, scope: trio.CancelScope) -> None:
-        """Try one path, and run the link if it leads to one."""
+        """Dial a peer by one address, relay or WebRTC channel, and on success run the connection until it closes."""
         stream: Stream | None = None
         link: Link | None = None
         error: FreecloudError | None = None
@@ -371,7 +374,7 @@ class Dialer:
         return tls
 
     async def open_line(self, link: Link, boot_nonce: bytes) -> BulkConnection:
-        """Open a bulk connection to a peer that has a TCP link. The caller sets the timeout.
+        """Open an extra connection for large RPCs to a peer that is connected by TCP. The caller sets the timeout.
 
         Raises:
             FreecloudError: The connection failed at all of the peer's TCP addresses.

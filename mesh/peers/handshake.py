@@ -49,7 +49,7 @@ class Handshaker:
 
         Raises:
             RefusedError: The peer is not a member (`STRANGER`), or was rejected with a close reason (`SENT_AWAY`).
-            Dismissed: The peer rejected this node with a close reason.
+            RejectedByPeer: The peer rejected this node with a close reason.
             UnreachableError, ProtocolError: See `exchange_hellos`.
         """
         certificate = tls.peer_certificate() or b""
@@ -95,7 +95,10 @@ class Handshaker:
         old.dismiss(self.last_word(why_not(new, named)), "another instance of the peer is already connected")
 
     async def _retire_dead_link(self, new: Hello, transport: Transport, dialled: bool) -> None:
-        """Retire the current link if the table would prefer it to the new one, but it does not answer a ping."""
+        """Drain the existing connection to a reconnecting peer if it does not answer a ping.
+
+        It is checked only if it would otherwise be kept in preference to the new connection.
+        """
         old = self._links.get(new.node_id)
         if old is None or not same_start(old.hello, new) or self._links.prefers(old, transport, dialled):
             return

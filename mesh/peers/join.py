@@ -145,9 +145,10 @@ class AdmissionHandler(Protocol):
         """Return the invite's public key, or None if there is no such invite."""
 
     async def check(self, request: VerifiedJoin, deadline: float) -> None:
-        """Raise if the cluster state is already known to reject this request.
+        """Raise if the cluster state already shows that this join request would be rejected.
 
-        A used-up token thus costs no log entry, and its holder stays under the limits for unauthenticated connections.
+        A used-up invite token thus costs no Raft log entry, and its sender stays under the limits for unauthenticated
+        connections.
         """
 
     async def admit(self, request: VerifiedJoin, deadline: float) -> bytes:
@@ -198,7 +199,10 @@ class JoinRefusal:
 
 
 def _statement(token_mesh: MeshId, token_id: str, profile: JoinProfile, server_key: bytes, nonce: bytes) -> bytes:
-    """Build the bytes that a join request's two signatures cover. They are never sent, so length prefixes suffice."""
+    """Build the bytes that a joining node signs, with both the invite's key and its own, in its join request.
+
+    These bytes are never sent, so length prefixes suffice as their encoding.
+    """
     unsigned = _REQUEST.encode(JoinRequest(token_mesh, token_id, profile, b"", b""))
     fields = (token_mesh.encode(), token_id.encode(), profile.public_key, server_key, nonce, unsigned)
     return b"".join(len(field).to_bytes(4, "big") + field for field in fields)
@@ -324,7 +328,7 @@ async def join(
 
 @asynccontextmanager
 async def open_unpinned(address: str, dial: Dialler) -> AsyncIterator[TlsStream]:
-    """Connect for the join protocol. The caller must authenticate the server's certificate."""
+    """Open a TLS connection to a node, to ask to join its mesh. The caller must verify the server's certificate."""
     stream = await _dial(address, dial)
     try:
         yield await _secure(stream, describe_route(address))
@@ -366,7 +370,10 @@ async def exchange(
     request: Callable[[bytes], JoinRequest | SecretRequest],
     reply_bytes_max: int = REQUEST_BYTES_MAX,
 ) -> bytes:
-    """Read the server's challenge, send `request(nonce)`, and return the welcome payload or raise the refusal."""
+    """Send a join request built from the server's challenge nonce, and return the payload of the server's acceptance.
+
+    If the server refuses, raise the error that it sent.
+    """
     try:
         challenge = _REPLY.decode(await _receive(tls, REQUEST_BYTES_MAX), Challenge)
         await _send(tls, _REQUEST.encode(request(challenge.nonce)))

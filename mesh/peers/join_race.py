@@ -1,4 +1,4 @@
-"""Try all routes of an invite token, and report the failure that helps most.
+"""Joins a mesh by trying all member addresses in an invite token. If all fail, it reports the most useful error.
 
 Connections are opened side by side, so an unreachable private address does not delay a gateway's URL. Only one member
 is asked at a time, because each request costs the mesh a log entry.
@@ -37,7 +37,7 @@ Connect = Callable[[Route], AbstractAsyncContextManager[Ask]]
 
 
 class JoinRace:
-    """One join over several routes.
+    """One attempt to join a mesh, which tries the member addresses (routes) of an invite token concurrently.
 
     Args:
         routes: In order of preference.
@@ -62,7 +62,10 @@ class JoinRace:
         self._outcome: bytes | FreecloudError | None = None
 
     async def run(self, deadline: float) -> bytes:
-        """Return the first welcome, or raise a member's refusal or the most useful failure."""
+        """Try all of the invite's addresses, and return the reply of the first member that admits this node.
+
+        Otherwise raise a member's refusal, or the most informative of the other errors.
+        """
         self._scope.deadline = deadline
         with self._scope:
             async with trio.open_nursery() as nursery:
@@ -94,9 +97,10 @@ class JoinRace:
             self._scope.cancel()
 
     async def _attempt(self, route: Route) -> bool:
-        """Connect by one route and send the join request.
+        """Connect to one of the invite's member addresses and send the join request.
 
-        Return False if another route's request is in progress, because a connection that waited would time out.
+        Return False without sending if a request to another address is in progress, because a connection that waited
+        would time out.
         """
         async with self._connect(route) as ask:
             if self._turn is not None or self._outcome is not None:

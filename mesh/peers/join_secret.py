@@ -51,7 +51,7 @@ class InviteOffer:
 @_ANSWER.message("join.offer-none")
 @dataclass(frozen=True, slots=True)
 class NoMesh:
-    """The answer of a node that is not in a mesh yet."""
+    """The reply to a request for an invite, from a node that is not in a mesh yet itself."""
 
     founder: str  # the address of the node that it expects to create the mesh
 
@@ -78,7 +78,9 @@ async def answer_secret(
     nonce: bytes,
     proved: Callable[[], None],
 ) -> bytes:
-    """Check a joiner's proof, and return the encoded answer. With its first three arguments, this is a `SecretHandler`.
+    """Verify that a joining node knows the shared join secret, and return the encoded reply, normally an invite.
+
+    With its first three arguments bound, this function is a `SecretHandler`.
 
     Raises:
         RefusedError: The joiner has another secret, or sees another certificate.
@@ -92,7 +94,9 @@ async def answer_secret(
 
 
 async def ask_with_secret(key: bytes, address: str, dial: Dialler = dial_any) -> InviteToken | NoMesh:
-    """Ask the node at an address for an invite. The token pins the certificate that its proof covered.
+    """Request an invite token from the node at an address, by proving knowledge of the shared join secret.
+
+    That node proves the same, bound to its TLS certificate, and the returned token pins that certificate.
 
     Raises:
         FreecloudError: The node is unreachable, refuses, has no quorum, or does not know the secret.

@@ -28,7 +28,7 @@ class OpenTunnel(Protocol):
 
 
 class JoinTunnels:
-    """Opens join tunnels on a gateway, and serves them on the member."""
+    """Both ends of the tunnels by which a node with a public URL forwards a joining node to a trusted member."""
 
     def __init__(self, trust: TrustStore, server: RpcServer, port: Port, open_tunnel: OpenTunnel) -> None:
         self._trust = trust
@@ -37,7 +37,7 @@ class JoinTunnels:
         server.register_tunnel(JOIN_TUNNEL, Role.MEMBER, self._serve)
 
     async def open(self, node_id: NodeId) -> Stream:
-        """Open a stream on which the member serves only the join protocol.
+        """Open a tunnel to a trusted member, to forward a new node's join request. It serves no other protocol.
 
         Raises:
             RefusedError: The node is not a trusted member.

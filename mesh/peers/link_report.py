@@ -67,7 +67,10 @@ PATHS = Codec(Limits(total_bytes_max=1024 * 1024, text_bytes_max=TEXT_BYTES_MAX,
 @PATHS.message("links.list-paths")
 @dataclass(frozen=True, slots=True)
 class ListPaths:
-    """A request for the node's paths to all members, or to one. The node tries to connect to that one first."""
+    """An RPC request that asks a node how it is connected to each member, such as by TCP or through a relay.
+
+    If `peer` is set, the node first tries to connect to that member, and reports only on it.
+    """
 
     peer: NodeId | None = None
 
@@ -84,7 +87,7 @@ LIST_PATHS = Method(
 
 
 def own_paths(peers: Peers) -> PathReport:
-    """Describe this node's path to every other member, linked or not."""
+    """Report for every other member which transport connects this node to it, if any, and why no better one does."""
     linked = peers.linked()
     paths, explained = [], 0
     for peer in sorted(peers.members(), key=lambda one: (one not in linked, one))[:LINKS_MAX]:

@@ -1,4 +1,4 @@
-"""Runs each link from its entry in the table to its end, and passes what arrives on it to the RPC server."""
+"""Runs each established connection to another node until it closes, and passes its requests to the RPC server."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class LinkRunner:
         self.faults: Counter[str] = Counter()
 
     async def carry(self, link: Link) -> None:
-        """Add a link to the table, run it until it closes, and then remove it."""
+        """Register a new connection to a peer, run it until it closes, and then unregister it."""
         node_id, is_tcp = link.hello.node_id, link.transport is Transport.TCP
         if is_tcp:
             link.lines.open_line = lambda: self._dialer.open_line(link, self._hello().boot_nonce)

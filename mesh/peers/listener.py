@@ -64,7 +64,9 @@ class Port:
     async def accept(
         self, stream: Stream, source: str, transport: Transport, protocols: tuple[str, ...] = (ALPN_MESH, ALPN_JOIN)
     ) -> None:
-        """Serve a stream that did not arrive at the TCP port, until it ends. The caller closes the stream.
+        """Authenticate and serve a node's inbound connection that came by WebSocket, WebRTC or relay, until it ends.
+
+        The caller closes the stream.
 
         Raises:
             ExhaustedError: The handshake budget has no room for `source`.
@@ -76,7 +78,10 @@ class Port:
         await self._serve(stream, place, transport, protocols)
 
     async def land(self, stream: Stream, relay: NodeId) -> None:
-        """Serve a stream that came through a relay. It can become a member's link and nothing else."""
+        """Serve an inbound connection that another node relayed.
+
+        Only a member's main connection is accepted this way, not a join or an extra connection for large RPCs.
+        """
         await self.accept(stream, relay, Transport.RELAY, (ALPN_MESH,))
 
     async def _serve_socket(self, sock: trio.socket.SocketType, place: HandshakeSlot) -> None:
@@ -120,7 +125,9 @@ class Port:
     async def _prove(
         self, tls: TlsStream, place: HandshakeSlot, transport: Transport
     ) -> Link | tuple[Link, BulkConnection] | None:
-        """Authenticate a connection by its ALPN protocol, and return the link or bulk connection to serve.
+        """Authenticate an inbound TLS connection according to its ALPN protocol, and return what to serve.
+
+        That is a member's main connection (link), or its existing link with a new connection for large RPCs.
 
         Return None if nothing is left to do, as after a join request, which is handled here.
         """

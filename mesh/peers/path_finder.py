@@ -41,7 +41,7 @@ WEBRTC = Path(Transport.WEBRTC)
 
 @dataclass(frozen=True, slots=True)
 class LinkFacts:
-    """The properties of a peer's current link that `PathFinder` needs."""
+    """The properties of the current connection to a peer that decide whether and when to try a better transport."""
 
     transport: Transport
     dialled: bool
@@ -90,7 +90,7 @@ class PathFinder:
     # Requests.
 
     def set_direct(self, paths: Sequence[Path]) -> None:
-        """Replace the peer's direct paths. New ones are tried without waiting for a back-off."""
+        """Replace the addresses at which to dial the peer. New ones are tried without waiting for a back-off."""
         new = [path for path in paths if path not in self.direct]
         self.direct = tuple(paths)
         self.errors = {path: error for path, error in self.errors.items() if path in self.direct or path == WEBRTC}
@@ -106,7 +106,10 @@ class PathFinder:
         self._search_at = self._keep_at = -inf
 
     def search(self, now: float) -> bool:
-        """Start trying all paths to the peer, unless already doing so or backing off. Return whether it started."""
+        """Start dialling the peer by all its addresses and relays, unless already doing so or backing off.
+
+        Return whether dialling started.
+        """
         if self.is_searching or now < self._search_at:
             return False
         self.is_searching = True
@@ -121,13 +124,16 @@ class PathFinder:
         self._race.reset()
 
     def probe(self, now: float) -> None:
-        """Try the direct paths because another node asked for a relay to this peer. Callers do not wait for it."""
+        """Dial the peer's own addresses in the background, because another node asked for a relay to that peer."""
         if self._link is None and now >= self._probe_at:
             self._probe_at = now + BACKOFF_S_MAX
             self._race.add(self.direct)
 
     def seen(self, now: float) -> bool:
-        """Note a sign that the peer may be reachable. Return whether it counts, because signs are rate-limited."""
+        """Reset the dialling back-off on evidence that the peer may be reachable.
+
+        Such resets are rate-limited; return False if this one was ignored.
+        """
         gap_s = SEEN_EVERY_S if self._link is None else doubled_s(SEEN_EVERY_S, self._signs, UPGRADE_S_MAX, 1.0)
         if now < self._seen_at + gap_s:
             return False
@@ -145,7 +151,7 @@ class PathFinder:
     # The link.
 
     def link_opened(self, now: float, link: LinkFacts) -> None:
-        """Note that this link is now the one that calls use."""
+        """Record a new connection to the peer, and schedule attempts at a better transport unless it uses TCP."""
         if self._link is not None:
             self._lost = self._link, now - self._link.opened_at
         if self._lost is not None:
@@ -169,12 +175,12 @@ class PathFinder:
             self._flaps += 1
 
     def link_recovered(self) -> None:
-        """Stop looking for a replacement, because the silent link has responded again."""
+        """Stop dialling the peer, because its existing connection had gone silent but responds again."""
         self.is_searching = False
         self._race.reset()
 
     def link_closed(self, now: float, why: str) -> None:
-        """Note that the current link ended and no other replaced it."""
+        """Record that the connection to the peer closed without a replacement. Back off if it had only just opened."""
         if (link := self._link) is None:
             return
         self._link, self._lost, self._upgrade_at = None, (link, now - link.opened_at), inf
@@ -192,11 +198,11 @@ class PathFinder:
         self._race.connected(now, path)
 
     def may_greet(self, path: Path) -> bool:
-        """Return whether an attempt that has authenticated the peer may go on to become a link."""
+        """Return whether a connection attempt that has completed TLS is still wanted and may finish its handshake."""
         return self._is_wanted(path) and (path == WEBRTC or self._race.begin_greeting(path))
 
     def finished(self, now: float, path: Path, error: FreecloudError | None, *, is_final: bool = False) -> None:
-        """Note the end of an attempt.
+        """Record the result of an attempt to connect to the peer by one address, relay or WebRTC channel.
 
         Args:
             error: None if it became a link or was not needed.
@@ -274,7 +280,7 @@ class PathFinder:
         self.last_error = error
 
     def _cause(self) -> FreecloudError:
-        """Return the error that the callers of a failed search see."""
+        """Return the error to report when all attempts to connect to the peer have failed."""
         if self._refusal is not None:
             return self._refusal
         direct = self._direct_error()
@@ -284,7 +290,10 @@ class PathFinder:
         return UnreachableError(f"{direct}; {self.relay_error}")
 
     def _direct_error(self) -> FreecloudError | None:
-        """Return the error of one direct path. A gateway's URL says more than its private address."""
+        """Return the most informative error from dialling the peer's own addresses, or None.
+
+        The error at a public URL is preferred to the one at a private address.
+        """
         for path in sorted(self.direct, key=lambda path: path.rank, reverse=True):
             if path in self.errors:
                 return self.errors[path]

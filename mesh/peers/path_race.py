@@ -32,7 +32,7 @@ _ORDER = {transport: index for index, transport in enumerate(Transport)}
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """One way to connect to a peer."""
+    """One way to connect to a peer: a transport, with the address to dial or the node to relay through."""
 
     transport: Transport
     target: str = ""  # the peer's address, or the relay's node id
@@ -41,7 +41,7 @@ class Path:
 
     @property
     def rank(self) -> tuple[int, bool]:
-        """Return the position in the order of preference; the lowest is the best."""
+        """Return the sort key of this way to reach a peer: better transports first, trusted relays before untrusted."""
         return _ORDER[self.transport], self.untrusted
 
 
@@ -64,7 +64,7 @@ class PathRace:
         self._failures: Counter[tuple[int, bool]] = Counter()  # by rank, since the last `reset`
 
     def add(self, paths: Iterable[Path]) -> None:
-        """Queue the paths that are neither queued nor running."""
+        """Queue a connection attempt for each of these addresses or relays, unless one is already queued or running."""
         for path in paths:
             if path not in self._running and path not in self._queue:
                 self._retry_at.pop(path, None)
@@ -73,14 +73,15 @@ class PathRace:
         self._queue.sort(key=lambda path: path.rank)
 
     def reset(self) -> None:
-        """Clear the failure counts and cancel the scheduled retries."""
+        """Forget the failed attempts to connect to the peer, and cancel their scheduled retries."""
         self._retry_at.clear()
         self._failures.clear()
 
     def keep_only(self, is_wanted: Callable[[Path], bool]) -> list[Path]:
-        """Drop the unwanted paths, and return those whose attempts must be cancelled.
+        """Drop the connection attempts that are no longer wanted, and return the running ones for the caller to cancel.
 
-        An attempt that has sent its hello is left to finish, because the peer may be using the link already.
+        An attempt that has sent its handshake message is left to finish, because the peer may be using the connection
+        already.
         """
         self._queue = [path for path in self._queue if is_wanted(path)]
         self._retry_at = {path: at for path, at in self._retry_at.items() if is_wanted(path)}
@@ -90,7 +91,7 @@ class PathRace:
         return dropped
 
     def take_due(self, now: float) -> list[Path]:
-        """Return the paths to start now, and count them as running."""
+        """Return the addresses and relays to dial now, and record those connection attempts as running."""
         due = [path for path, at in self._retry_at.items() if at <= now]
         for path in due:
             del self._retry_at[path]
@@ -105,23 +106,24 @@ class PathRace:
         return started
 
     def _may_start(self, now: float, path: Path) -> bool:
-        """Return whether a path may start now, given the running attempts that still have a head start.
+        """Return whether a connection attempt may start now, or must leave earlier attempts their head start.
 
-        Each failure lets one more path of that rank run concurrently, so that many useless relays take little time.
+        Each failure lets one more equally preferred attempt run concurrently, so that many useless relays take little
+        time.
         """
         ahead = [other.rank for other, attempt in self._running.items() if now < attempt.ahead_until]
         return not any(rank < path.rank for rank in ahead) and ahead.count(path.rank) <= self._failures[path.rank]
 
     def connected(self, now: float, path: Path) -> None:
-        """Note that the attempt has a stream and begins its TLS handshake."""
+        """Record that a dial has connected, and hold back the competing attempts during its TLS handshake."""
         if (attempt := self._running.get(path)) is not None:
             attempt.ahead_until = now + CONNECTED_HEAD_STARTS * path.head_start_s
 
     def begin_greeting(self, path: Path) -> bool:
-        """Return whether the attempt may send its hello.
+        """Return whether a connection attempt may send the handshake message that follows TLS, and record it if so.
 
-        Only one attempt per transport may. Two links that differ in nothing but age could arrive in a different order
-        at each end, and each end would keep another one.
+        Only one attempt per transport may. Otherwise two equivalent connections could complete in a different order at
+        each node, and the nodes would keep different ones.
         """
         if path not in self._running or any(
             attempt.is_greeting and other.transport is path.transport for other, attempt in self._running.items()
@@ -139,7 +141,7 @@ class PathRace:
         return path in self._running
 
     def is_over(self, now: float) -> bool:
-        """Return whether no path is queued and every running attempt has exceeded `AWAITED_S`."""
+        """Return whether to stop waiting for a connection: no attempt is queued, and any running one is overdue."""
         return not self._queue and all(now >= attempt.awaited_until for attempt in self._running.values())
 
     def next_deadline(self, now: float) -> float:

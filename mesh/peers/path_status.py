@@ -23,7 +23,10 @@ NOT_TRIED = "it has not been tried yet"
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """Why one transport is not in use. The texts name nodes by name and have no final full stop."""
+    """The explanation for users of why one transport, such as direct TCP, is not used to reach a peer.
+
+    Its texts use node names instead of ids, and have no final full stop.
+    """
 
     transport: Transport
     reason: str
@@ -43,7 +46,7 @@ class PeerPath:
 
 
 def describe_path(node_id: NodeId, link: Link | None, dialer: Dialer, trust: TrustStore) -> PeerPath:
-    """Describe the path to a member."""
+    """Report which transport connects this node to a member, if any, and why each better transport is not in use."""
     paths = dialer.paths(node_id)
     obstacles = []
     for transport in Transport:
@@ -121,7 +124,7 @@ def _relay_obstacle(paths: PeerPaths, dialer: Dialer) -> Obstacle:
 
 
 def _shown(text: str, trust: TrustStore) -> str:
-    """Replace node ids by names, and make the text safe to send and print."""
+    """Prepare a connection diagnostic for users: replace node ids by names, and make it short and printable."""
 
     def name_of(node_id: str) -> str:
         member = trust.get(NodeId(node_id))

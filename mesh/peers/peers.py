@@ -165,7 +165,9 @@ class Peers:
                 self._dialer.end()
 
     async def accept(self, stream: Stream, source: str, transport: Transport) -> None:
-        """Serve an inbound stream as the mesh port does, until it ends. The caller closes the stream.
+        """Authenticate and serve a node's inbound connection that came by WebSocket or WebRTC, until it ends.
+
+        The caller closes the stream.
 
         Raises:
             ExhaustedError: The handshake budget has no room for `source`, an IP address or a node id.
@@ -173,7 +175,7 @@ class Peers:
         await self._port.accept(stream, source, transport)
 
     async def open_join_stream(self, node_id: NodeId) -> Stream:
-        """Open a stream on which a trusted member serves only the join protocol. Raises like `call`."""
+        """Open a tunnel to a trusted member, to forward a new node's join request. Raises like `Peers.call`."""
         return await self._join_tunnels.open(node_id)
 
     def set_webrtc(self, open_channel: Callable[[NodeId], Awaitable[Stream]]) -> None:
@@ -259,7 +261,7 @@ class Peers:
         return float("inf") if self.is_relayed(node_id) else self.silent_s(node_id)
 
     def path_status(self, node_id: NodeId) -> PeerPath:
-        """Describe the path to a member, and why each better transport is not in use."""
+        """Report which transport connects this node to a member, and why each better transport is not in use."""
         return describe_path(node_id, self._links.get(node_id), self._dialer, self._trust)
 
     def members(self) -> list[NodeId]:

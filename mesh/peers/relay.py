@@ -121,7 +121,7 @@ class LinkRelay:
         server.register_tunnel(LANDING, Role.MEMBER, self._serve_landing)
 
     def paths_to(self, to: NodeId) -> list[Path]:
-        """List the relays to ask for this peer: trusted ones first, and then the nearest first."""
+        """List the members that could relay a connection to this peer: trusted ones first, then by lowest latency."""
         paths = [path for one in sorted(self._links.linked()) if (path := self.path_through(one, to))]
         paths.sort(key=lambda path: (path.untrusted, path.head_start_s))
         optional = [path for path in paths[NEAREST:] if path.target not in self.gateways]
@@ -129,7 +129,7 @@ class LinkRelay:
         return [path for path in paths if path not in left_out]
 
     def path_through(self, relay: NodeId, to: NodeId) -> Path | None:
-        """Return the path to a peer through this relay, or None if this node may not or cannot ask it."""
+        """Return a route to the peer `to` through the member `relay`, or None if the relay is unusable or forbidden."""
         link = self._leg(relay)
         if link is None or relay == to or not self._is_trusted(self._me):
             return None
@@ -158,7 +158,7 @@ class LinkRelay:
         return self._trust.role_ok(node_id, Role.TRUSTED)
 
     def _leg(self, node_id: NodeId) -> Link | None:
-        """Return the link to this node if it can carry a relayed link."""
+        """Return the connection to a node if it can be one hop of a relayed connection: it is direct and responsive."""
         link = self._links.get(node_id)
         return None if link is None or link.transport is Transport.RELAY or link.is_silent() else link
 

@@ -47,7 +47,9 @@ class BulkServer:
         """The number of bulk connections closed for a protocol violation, by error code."""
 
     async def admit(self, tls: TlsStream) -> tuple[Link, BulkConnection]:
-        """Authorize an inbound bulk connection, and return the peer's link with it. The caller sets the timeout.
+        """Authorize a peer's extra connection for large RPCs, and return the peer's main connection (link) with it.
+
+        The caller sets the timeout.
 
         Raises:
             RefusedError: `STRANGER` if the peer is not a member. `NO_LINK` if this boot of the peer has no link to this
@@ -67,7 +69,10 @@ class BulkServer:
         return link, BulkConnection(stream, mine, theirs)
 
     async def serve(self, tls: TlsStream, link: Link, line: BulkConnection) -> None:
-        """Acknowledge a bulk connection and serve its calls until it or the link closes. The link must be open."""
+        """Confirm a peer's extra connection for large RPCs, and serve it until it or the main connection closes.
+
+        The main connection, `link`, must be open.
+        """
         ended = trio.Event()
         link.lines_served += 1
         try:

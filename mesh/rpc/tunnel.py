@@ -29,7 +29,10 @@ class Tunnel(Protocol):
         """Close the sending direction. Receiving continues."""
 
     def spare(self) -> None:
-        """Minimize buffering at this end, because the tunnel carries a relayed link that prioritizes its own frames."""
+        """Minimize buffering at this end of the tunnel.
+
+        For a tunnel that relays a whole node-to-node connection, whose urgent frames must not wait behind a buffer.
+        """
 
     async def aclose(self) -> None: ...
 

@@ -67,7 +67,10 @@ class BudgetStatistics:
 
 
 class HandshakeSlot:
-    """An unauthenticated connection's slot. Its handshake runs in `scope`, which a timeout or eviction cancels."""
+    """One of the limited slots for inbound connections that have not authenticated yet.
+
+    The connection's handshake runs in `scope`, which a timeout or eviction cancels.
+    """
 
     def __init__(self, source: str, deadline: float) -> None:
         self.source = source
@@ -172,7 +175,11 @@ class UnauthenticatedBudget:
         return Reputation.FAILED if now < self._failed_until.get(source, -inf) else Reputation.UNKNOWN
 
     def _take_turn(self, repute: Reputation, now: float) -> bool:
-        """Take a token from this reputation's rate limiter, whose burst is the slot count. Return False if empty."""
+        """Count a new handshake against the rate limit for unknown or for previously failed addresses.
+
+        Return False if it exceeds the limit. The burst is the maximum number of concurrent handshakes, and members'
+        addresses are exempt.
+        """
         if repute is Reputation.MEMBER:
             return True
         rate = PLACES_A_SECOND[repute]
@@ -183,9 +190,9 @@ class UnauthenticatedBudget:
         return True
 
     def _promise(self, place: HandshakeSlot, now: float) -> tuple[Reputation, bool, int, Progress]:
-        """Return a connection's eviction key. The lowest is evicted first, and the oldest among equals.
+        """Return the sort key for evicting unauthenticated connections: the lowest goes first, then the oldest.
 
-        A source that exceeds the per-address limit, as loopback can, gets the worst reputation.
+        A source that exceeds the per-address limit, as loopback can, ranks like one that failed to authenticate.
         """
         crowd = self._crowds[place.source]
         repute = Reputation.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)

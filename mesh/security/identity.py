@@ -66,7 +66,7 @@ class Identity:
 
     @property
     def seed(self) -> bytes:
-        """The private key, for the child process that decrypts the vault entries stored on this node."""
+        """The node's raw private key, for the child process that decrypts the provider logins stored on this node."""
         return bytes(self._signing_key)
 
     def sign(self, domain: bytes, message: bytes) -> bytes:
@@ -157,13 +157,19 @@ def load_identity(folder: Path, passphrase: bytes = b"") -> Identity:
 
 
 def certificate_of_seed(seed: bytes) -> bytes:
-    """Build the certificate of a hosted node's key. Every version must build the same bytes from the same seed."""
+    """Build a deterministic self-signed certificate from a private key, for a node in a container without a disk.
+
+    Every freecloud version must build the same bytes from the same seed.
+    """
     key = SigningKey(seed)
     return _self_signed(key, node_id_of(bytes(key.verify_key)), bytes(SERIAL_BYTES))
 
 
 def pack_certificate(certificate: bytes) -> bytes:
-    """Reduce a certificate to its key, serial number and signature; return one of another layout unchanged."""
+    """Shrink a node's certificate to its key, serial number and signature, from which it can be rebuilt.
+
+    Return it unchanged if `unpack_certificate` would not rebuild it exactly.
+    """
     serial_at = certificate.find(bytes([0x02, SERIAL_BYTES + 1, 0x01])) + 3
     packed = certificate_public_key(certificate) + certificate[serial_at : serial_at + SERIAL_BYTES] + certificate[-64:]
     return packed if unpack_certificate(packed) == certificate else certificate

@@ -54,12 +54,12 @@ class InvitePin:
 
     @classmethod
     def of(cls, public_key: bytes, certificate: bytes, addresses: Iterable[str]) -> InvitePin:
-        """Build the pin of a member, keeping its first `ADDRESSES_MAX` addresses."""
+        """Build an invite token's entry for a member: its key, certificate hash and first `ADDRESSES_MAX` addresses."""
         return cls(public_key, hashlib.sha256(certificate).digest(), tuple(addresses)[:ADDRESSES_MAX])
 
 
 class Route(NamedTuple):
-    """An address that leads to a pinned member."""
+    """An address that a joining node can dial, with the identity of the member that the invite token expects there."""
 
     pin: InvitePin
     address: str
@@ -87,14 +87,17 @@ class InviteToken:
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """Return the members' own addresses, followed by the routes through untrusted gateways."""
+        """Return the addresses at which a joining node can reach the members that this invite names.
+
+        Their own addresses come first, followed by the URLs of untrusted public nodes that forward to them.
+        """
         direct = (Route(pin, address) for pin in self.pins for address in pin.addresses)
         passed_on = (Route(pin, f"{url}/{node_id_of(pin.public_key)}") for pin in self.pins for url in self.gateways)
         return (*direct, *passed_on)
 
     @property
     def urls(self) -> tuple[str, ...]:
-        """Return the addresses of the routes that lead through a gateway."""
+        """Return those of the invite's addresses that are WebSocket URLs of gateways (nodes with a public URL)."""
         return tuple(route.address for route in self.routes if is_url(route.address))
 
     def __repr__(self) -> str:
@@ -111,7 +114,10 @@ def encode_token(token: InviteToken) -> str:
 
 
 def shortened(token: InviteToken) -> InviteToken:
-    """Drop the last members and gateways of a token until it fits the length limit, as long host names may require."""
+    """Drop an invite token's last members and forwarding URLs until its text fits the length limit.
+
+    Long host names can make this necessary.
+    """
     while len(_text_of(token)) > TOKEN_BYTES_MAX:
         if len(token.gateways) > 1 or (token.gateways and len(token.pins) == 1):
             token = replace(token, gateways=token.gateways[:-1])

@@ -256,7 +256,10 @@ class TlsStream:
         return trio.BrokenResourceError(f"TLS failed: {error.reason}")
 
     def carry_bulk(self) -> BulkStream | None:
-        """Return the raw stream below TLS for `mesh.link.bulk_conn`, which encrypts by itself; None if unsupported."""
+        """Tune the stream below TLS for throughput and return it, or return None if it does not support that.
+
+        Connections for large RPCs (`mesh.link.bulk_conn`) use it after the handshake, with their own encryption.
+        """
         return self._stream.carry_bulk()
 
     async def aclose(self) -> None:

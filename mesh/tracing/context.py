@@ -18,7 +18,7 @@ _TRACEPARENT = re.compile(rb"([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-
 
 @dataclass(frozen=True, slots=True)
 class TraceContext:
-    """A position in a trace."""
+    """The trace id, span id and flags that a W3C `traceparent` header carries."""
 
     trace_id: bytes
     span_id: bytes  # empty before a new trace's first span

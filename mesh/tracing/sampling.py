@@ -12,7 +12,10 @@ REQUESTS_PER_SECOND_MAX = 100
 
 
 class Sampler:
-    """Follows the caller's sampled flag, starts a trace for `rate` of all other operations, and limits the total."""
+    """Decides which operations to trace, up to a limit per second.
+
+    It follows the sampled flag of an incoming trace context, and samples the fraction `rate` of operations without one.
+    """
 
     def __init__(self, rng: random.Random, rate: float = 0.0, per_second_max: int = REQUESTS_PER_SECOND_MAX) -> None:
         self.rate = rate

@@ -36,7 +36,10 @@ AddSpans = Callable[[Sequence[Span]], None]
 
 
 class OpenSpan:
-    """An operation in progress. An attribute that is empty is left out, and `error.type` marks the span as failed."""
+    """A tracing span whose operation is still running.
+
+    When it finishes, empty attributes are dropped, and an `error.type` attribute marks it as failed.
+    """
 
     def __init__(self, parent: TraceContext, service: str, kind: str, start_ns: int | None = None) -> None:
         self.context = TraceContext(parent.trace_id, (1 + secrets.randbelow(2**64 - 1)).to_bytes(8), parent.flags)
@@ -47,7 +50,10 @@ class OpenSpan:
         self._start_ns = time.time_ns() if start_ns is None else start_ns
 
     def describe_http(self, method: str, target: str, status: int) -> None:
-        """Name the span and set HTTP's attributes. `target` must not be a client's text; `status` is 0 for none."""
+        """Name the span after an HTTP request's method and target, and record the method and status as attributes.
+
+        `target` is a route template or an app name, never text from the client. `status` is 0 if there was no response.
+        """
         is_known = method in _HTTP_METHODS
         self.name = f"{method if is_known else 'HTTP'} {target}".rstrip()
         self.attributes["http.request.method"] = method if is_known else "_OTHER"

@@ -86,12 +86,12 @@ def parse_public_url(text: str) -> str:
 
 
 def link_address(public_url: str) -> str:
-    """Return the address at which the gateway with this public URL accepts links."""
+    """Convert a node's public `http(s)://` URL to the `ws(s)://` address at which other nodes connect to it."""
     return "ws" + public_url.removeprefix("http")
 
 
 def public_url_of(address: str) -> str:
-    """Return the public URL of the gateway at this `ws[s]://` address."""
+    """Convert the `ws(s)://` address at which a node accepts other nodes to its public `http(s)://` URL."""
     parsed = parse_address(address)
     return f"http{parsed.scheme.removeprefix('ws')}://{parsed.authority}"
 

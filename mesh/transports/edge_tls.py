@@ -1,4 +1,7 @@
-"""The outer TLS connection to an edge or proxy, verified against the system's certificate authorities."""
+"""TLS to a node's public URL or to an HTTP proxy, verified against the system's certificate authorities.
+
+The mesh's own mutual TLS runs inside this connection.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,9 @@ _WRONG_DATE = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPI
 
 
 async def edge_context() -> ssl.SSLContext:
-    """Return the shared client context. It is built in a thread, because parsing a CA bundle takes up to 100 ms.
+    """Return the shared TLS client context that verifies public servers against the system's certificate authorities.
+
+    It is built in a thread, because parsing a CA bundle takes up to 100 ms.
 
     Raises:
         UnreachableError: The file of certificate authorities cannot be loaded.
@@ -44,7 +49,9 @@ def _current_context() -> ssl.SSLContext:
 
 @lru_cache(maxsize=1)
 def _build_context(file: str | None, modified_ns: int, directory: str | None, *, is_named: bool) -> ssl.SSLContext:
-    """Build a context. `modified_ns` is part of the cache key, so that a changed file is loaded again.
+    """Build a TLS client context that trusts the certificate authorities in this file and directory.
+
+    `modified_ns` is part of the cache key, so that a changed file is loaded again.
 
     OpenSSL reads a hashed directory on demand but keeps all of a file in memory, so the system's file is skipped
     where the directory holds the same certificates.
@@ -68,7 +75,10 @@ def _count_hashed_names(directory: str) -> int:
 
 
 def explain_tls_failure(error: BaseException | None, server: str, host: str) -> Cause:
-    """Explain a failed handshake. `error` is the underlying exception, and `server` describes the other side."""
+    """Turn the exception of a failed TLS handshake into a reason and a hint for the user.
+
+    `server` is the description of the other side to use in the message.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         if error.verify_code in _WRONG_NAME:
             return Cause(f"the certificate of {server} is not valid for {host}", f"check the URL; {SIGN_IN}")

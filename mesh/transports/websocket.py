@@ -41,7 +41,7 @@ async def accept_websocket(exchange: Exchange) -> Stream:
 
 
 class WebSocketStream:
-    """A connection after its upgrade.
+    """A byte stream between two nodes, carried in the frames of an established WebSocket.
 
     Only a close frame is a regular end. A connection that ends without one was cut by something on the path, and
     raises `trio.BrokenResourceError`. A pong leaves with the next send, so a peer that does not read cannot block

@@ -1,4 +1,7 @@
-"""Open a WebSocket to a gateway: connect, pass the HTTP proxy, verify the edge, upgrade. Each step has a time limit."""
+"""Opens a WebSocket to a node's public URL.
+
+The steps, each with a time limit: connect, tunnel through any HTTP proxy, verify the TLS certificate, and upgrade.
+"""
 
 from __future__ import annotations
 

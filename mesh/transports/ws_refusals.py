@@ -1,4 +1,4 @@
-"""Explain an HTTP response that is not the expected tunnel or upgrade. No I/O."""
+"""Builds error messages for users from the HTTP response to a failed proxy CONNECT or WebSocket upgrade. No I/O."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ def explain_proxy_response(head: ResponseHead, body: bytes, proxy: Proxy, target
 
 
 def explain_edge_response(head: ResponseHead, body: bytes, edge: str, proxy: Proxy | None) -> Cause:
-    """Explain the response to the upgrade request. `edge` describes the server that sent it."""
+    """Turn the HTTP response to a failed WebSocket upgrade into a reason and a hint for the user.
+
+    `edge` describes the server that responded, usually a reverse proxy in front of the node.
+    """
     status, problem = _status(head), _problem(head, body)
     is_temporary = head.status in (429, 502, 503, 504)
     if problem.get("code") == NO_UPGRADE or head.status == 426:
@@ -112,7 +115,7 @@ def _location(head: ResponseHead, proxy: Proxy | None) -> str:
 
 
 def _quote(text: str, proxy: Proxy | None) -> str:
-    """Make remote text safe for a terminal or a log: one short line, without control characters or the password."""
+    """Make a server's text safe to print: one short line, without control characters or the HTTP proxy's password."""
     text = proxy.redact(text) if proxy else text
     text = " ".join("".join(char if char.isprintable() else " " for char in text).split())
     return text if len(text) <= QUOTE_CHARS_MAX else text[: QUOTE_CHARS_MAX - 3] + "..."

@@ -40,7 +40,7 @@ EXIT_S = 0.5
 
 
 class Session:
-    """One peer connection with one channel, and its socket to the daemon."""
+    """One WebRTC connection in the child process: copies bytes between its data channel and a socket to the daemon."""
 
     def __init__(self, sock: socket.socket, stun_server: str) -> None:
         self._socket = sock
@@ -95,7 +95,10 @@ class Session:
         await self._loop.sock_sendall(self._socket, control.encode(**fields))
 
     async def _copy_to_peer(self) -> None:
-        """Read from the daemon only while aiortc has nothing queued and the window is open."""
+        """Copy bytes from the daemon's socket to the WebRTC data channel.
+
+        Read only while the channel's send buffer is empty and the flow-control window has room.
+        """
         while True:
             await self._until(lambda: not self._channel.bufferedAmount and self._flow.can_send(), STALL_S)
             try:
@@ -196,7 +199,10 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
 
 
 async def serve(daemon: socket.socket) -> None:
-    """Serve each socket that the daemon passes, until the daemon closes its end or dies."""
+    """Run a WebRTC data channel for each socket that the daemon passes to this child process.
+
+    Return when the daemon closes the control socket or dies.
+    """
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(_report)
     sessions: set[asyncio.Task[None]] = set()

@@ -1,4 +1,4 @@
-"""The messages between the daemon and the child process.
+"""The messages between the daemon and the child process that runs its WebRTC data channels.
 
 The child's standard input is a Unix socket, on which the daemon passes one end of a socket pair for each channel. The
 child exits when its standard input closes. A channel's socket starts with these length-prefixed JSON objects:

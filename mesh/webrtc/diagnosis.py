@@ -1,4 +1,4 @@
-"""Whether two nodes can open a data channel, judged by their networks, and why they could not."""
+"""Predicts from two nodes' addresses and STUN results whether WebRTC can connect them, and explains failures."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ class Side(NamedTuple):
 
 
 def can_connect(one: Network, other: Network) -> bool:
-    """Return whether an attempt may succeed. If not, the nodes do not start their child processes.
+    """Return whether WebRTC might connect two nodes, given their interface addresses and STUN results.
+
+    If not, the nodes do not start their WebRTC child processes.
 
     One STUN server cannot tell a NAT that picks a port for each destination from one that picks it once, so a changed
     port does not rule out an attempt.
@@ -41,7 +43,7 @@ def can_connect(one: Network, other: Network) -> bool:
 
 
 def explain(one: Side, other: Side) -> UnreachableError:
-    """Return the most likely reason why these nodes have no channel."""
+    """Return an error with the most likely reason why two nodes cannot connect by WebRTC."""
 
     def having(result: Stun) -> str:
         return " and ".join(side.name for side in (one, other) if side.network.stun is result)
@@ -84,7 +86,10 @@ def _share_a_subnet(ours: set[Interface], theirs: set[Interface]) -> bool:
 
 
 def _reaches_public_address(sources: set[Interface], targets: set[Interface]) -> bool:
-    """Return whether a target is public, and a source can send to it: through NAT in IPv4, directly in IPv6."""
+    """Return whether one node's interfaces (`sources`) can send to a public IP address among another's (`targets`).
+
+    An IPv4 source may be behind NAT, but an IPv6 source must be public itself.
+    """
     versions = {source.version for source in sources if source.version == 4 or _is_public(source)}
     return any(target.version in versions and _is_public(target) for target in targets)
 

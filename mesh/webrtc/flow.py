@@ -49,13 +49,13 @@ class Flow:
         return self._sent - self._acknowledged + PAYLOAD_BYTES_MAX <= self.window
 
     def send(self, now: float, payload: bytes) -> bytes:
-        """Return the message that carries this payload."""
+        """Count a payload against the send window, and return it encoded as a message for the WebRTC data channel."""
         self._sent += len(payload)
         self._sent_at.append((self._sent, now))
         return DATA + payload
 
     def receive(self, now: float, message: bytes) -> bytes:
-        """Take a message from the peer, and return its payload, if any.
+        """Process a data, acknowledgement or end message from the WebRTC data channel. Return its payload or b"".
 
         Raises:
             ProtocolError: The message is malformed or exceeds the window.
@@ -75,7 +75,10 @@ class Flow:
         return b""
 
     def delivered(self, count: int) -> bytes | None:
-        """Note that the daemon has taken this many bytes, and return an acknowledgement if one is due."""
+        """Record that this many bytes from the WebRTC channel were passed on to the local daemon.
+
+        Return a flow-control acknowledgement to send to the peer, if one is due.
+        """
         self._delivered += count
         if self._delivered < ACK_BYTES:
             return None

@@ -1,7 +1,7 @@
-"""Both sides of opening a data channel.
+"""Negotiates a WebRTC data channel between two nodes, as the offering or the answering side.
 
-The nodes first compare their networks (`CHECK`), which needs no child process. If a channel is possible, both start
-their children, and one call (`CONNECT`) exchanges the offer and the answer.
+The nodes first compare their addresses and STUN results (the `CHECK` RPC). Only if a channel is possible do both start
+their WebRTC child processes, and one RPC (`CONNECT`) exchanges the SDP offer and answer.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Negotiator:
         self._child = ChildProcess(nursery, environment, lambda: name_of(node_id))
 
     async def open(self, peer: NodeId) -> Stream:
-        """Offer a channel to a peer and wait until it is open."""
+        """Negotiate a WebRTC data channel with a peer, as the offering side, and return it once it is open."""
         ours = await self._prober.probe()
         theirs = await self._peers.call(peer, CHECK, ours.network, deadline=trio.current_time() + CHECK_S)
         sides = Side(self._name_of(self._node_id), ours.network), Side(self._name_of(peer), theirs)
@@ -62,14 +62,17 @@ class Negotiator:
         return channel
 
     async def check(self, theirs: Network) -> Network:
-        """Describe this node's network, and start the child now if an offer will follow."""
+        """Return this node's addresses and STUN result to a peer that wants to connect by WebRTC.
+
+        If a connection looks possible, start the WebRTC child process now, ahead of the peer's offer.
+        """
         ours = (await self._prober.probe()).network
         if can_connect(ours, theirs):
             await self._child.start()
         return ours
 
     async def answer(self, peer: NodeId, offer: str) -> str:
-        """Answer a peer's offer, and serve the channel in the background once it is open."""
+        """Return the SDP answer to a peer's WebRTC offer, and serve the channel in the background once it opens."""
         offer = sanitize(offer)
         ours = await self._prober.probe()
         channel = await self._child.new_channel()

@@ -57,7 +57,10 @@ class Prober:
 
 
 def mapped_port(packet: bytes, transaction: bytes) -> int | None:
-    """Return the port that the server saw, or None if the packet is not a successful answer to this transaction."""
+    """Return this node's public port from a STUN binding response.
+
+    Return None if the packet is not a success response with this STUN transaction id.
+    """
     if len(packet) < _HEADER.size:
         return None
     if _HEADER.unpack_from(packet) != (_BINDING_SUCCESS, len(packet) - _HEADER.size, _MAGIC_COOKIE, transaction):

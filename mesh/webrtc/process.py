@@ -1,4 +1,4 @@
-"""The daemon's side of the child process: starting and ending it, and each channel as a `Stream`."""
+"""Starts and stops the daemon's WebRTC child process, and exposes each of its data channels as a byte stream."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ _LOG_HINT = "see that node's log"
 
 
 class Channel(TcpStream):
-    """One data channel: a Unix socket to the child, first for the negotiation and then for the channel's bytes.
+    """The daemon's end of one WebRTC data channel: a Unix socket to the child process that runs WebRTC.
+
+    The socket carries the negotiation first, and then the channel's bytes.
 
     Args:
         name: This node's name, for error messages.
@@ -48,7 +50,7 @@ class Channel(TcpStream):
         self._on_close: Callable[[], None] | None = on_close
 
     async def describe(self, stun_server: str, offer: str = "") -> str:
-        """Return this side's offer, or its answer to the given offer."""
+        """Get this node's SDP offer from the WebRTC child process, or its SDP answer if the peer's offer is given."""
         await self._write(control.encode(stun=stun_server, offer=offer))
         return (await self._read(DESCRIBE_S))["sdp"]
 
@@ -56,7 +58,7 @@ class Channel(TcpStream):
         await self._write(control.encode(answer=answer))
 
     async def wait_open(self) -> bool:
-        """Wait for the connectivity checks, and return whether they succeeded."""
+        """Wait for WebRTC's ICE connectivity checks, and return whether the data channel opened."""
         return (await self._read(2 * control.CONNECT_S))["state"] == control.OPEN
 
     def carry_bulk(self) -> BulkStream | None:
@@ -100,7 +102,7 @@ class Channel(TcpStream):
 
 
 class ChildProcess:
-    """Starts the child on demand, and ends it when it is idle or the nursery is cancelled.
+    """Starts the WebRTC child process on demand, and stops it when it is idle or the nursery is cancelled.
 
     Args:
         name: Returns this node's name, for error messages.
@@ -121,11 +123,11 @@ class ChildProcess:
 
     @property
     def pid(self) -> int | None:
-        """The child's process id, or None if it is not running."""
+        """The pid of the WebRTC child process, or None if it is not running."""
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     async def start(self) -> socket.socket:
-        """Start the child unless it is running, and return its control socket."""
+        """Start the WebRTC child process unless it is running, and return its control socket."""
         async with self._starting:
             try:
                 if self.pid is None or self._idle.cancel_called:
@@ -138,7 +140,10 @@ class ChildProcess:
             return self._control
 
     async def new_channel(self) -> Channel:
-        """Hand a new socket to the child. The caller closes the channel."""
+        """Create the socket pair for a new data channel, and pass one end to the WebRTC child process.
+
+        Return the other end, which the caller must close.
+        """
         control_socket = await self.start()
         if self._channels >= CHANNELS_MAX:
             raise ExhaustedError(f"{self._name()} has reached its limit of {CHANNELS_MAX} WebRTC channels")

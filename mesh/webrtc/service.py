@@ -32,7 +32,7 @@ CODEC = Codec(Limits(total_bytes_max=2 * SDP_BYTES_MAX, text_bytes_max=SDP_BYTES
 
 
 class Stun(Enum):
-    """The result of asking a node's STUN server."""
+    """The outcome of a node's STUN request: why it got no reply, or whether NAT changed its source port."""
 
     NOT_SET = "not-set"
     UNRESOLVED = "unresolved"  # its name has no IPv4 address
@@ -53,7 +53,7 @@ class Network:
 @CODEC.message("webrtc.description")
 @dataclass(frozen=True, slots=True)
 class Description:
-    """An offer or an answer, with all of its ICE candidates."""
+    """A WebRTC session description (an SDP offer or answer), with all of its ICE candidates."""
 
     sdp: str
 
@@ -101,7 +101,7 @@ class WebRtc:
         server.register(CONNECT, self._connect)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Hold the child process and the accepted channels until cancelled."""
+        """Host the tasks of the WebRTC child process and the data channels accepted from peers, until cancelled."""
         async with trio.open_nursery() as self._nursery:
             try:
                 task_status.started()

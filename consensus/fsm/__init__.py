@@ -1,1 +1,1 @@
-"""Sub-state-machines stored in SQLite, with their checkpoints and copies."""
+"""Raft state machines stored in SQLite files: applying entries, checkpointing, and copying files between nodes."""

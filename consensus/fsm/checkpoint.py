@@ -56,7 +56,10 @@ _SALT = slice(16, 24)
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A checkpoint marker: the WAL up to transaction `changes` is being, or has been, copied into the file."""
+    """A record, kept beside a SQLite file, of how much of its WAL is being or has been checkpointed into it.
+
+    Startup uses it to detect lost WAL frames.
+    """
 
     is_finished: bool
     number: int  # the marker's sequence number
@@ -141,7 +144,7 @@ def shorten_log(path: str, key: bytes) -> bool:
 
 
 def open_checked(disk: Disk, path: Path, key: bytes) -> apsw.Connection:
-    """Open a state file and verify it and its WAL against the checkpoint marker.
+    """Open a state machine's SQLite file, and verify that it or its WAL has all changes of the last checkpoint.
 
     Args:
         disk: The directory that contains the file.
@@ -178,7 +181,10 @@ def _check(disk: Disk, path: Path, connection: apsw.Connection, mark: Mark) -> N
 
 
 def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[Head, int, int] | None:
-    """Start a read transaction; return its header, its WAL frame count and the frames already checkpointed."""
+    """Start a read transaction for a checkpoint; return None if writes kept interfering.
+
+    Otherwise return the file's header row, and the WAL's total and checkpointed frame counts at that moment.
+    """
     for _ in range(TRIES):
         before, _ = _log_of(worker)
         reader.execute("BEGIN")
@@ -232,7 +238,7 @@ def _write_mark(disk: Disk, path: Path, mark: Mark) -> None:
 
 
 def _read_mark(disk: Disk, path: Path) -> Mark:
-    """Return the newest checkpoint marker with a valid checksum."""
+    """Return the newest intact record of checkpoint progress from the `.mark` file beside a SQLite file."""
     name = path.stem + MARK
     if name not in disk.list():
         return NO_MARK

@@ -42,7 +42,10 @@ DIGESTS = Codec()
 @DIGESTS.message("part.ask-digest")
 @dataclass(frozen=True, slots=True)
 class AskDigest:
-    """Requests a sub-state-machine's digest at a check entry. The peer replies once it has computed the digest."""
+    """Requests a peer's hash of one state machine's data at a Raft index, to detect diverged replicas.
+
+    The peer replies once it has computed the hash.
+    """
 
     part: str
     index: int
@@ -59,7 +62,7 @@ DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, 
 
 @dataclass(slots=True)
 class _LatestCheck:
-    """The latest consistency check of one sub-state-machine."""
+    """The Raft index and local data hash from the latest comparison of one state machine across replicas."""
 
     index: int = 0
     digest: bytes = b""
@@ -102,7 +105,7 @@ class ConsistencyChecker:
         server.register(DIGEST, self._serve)
 
     async def run(self) -> None:
-        """Compare digests whenever a check entry is applied, until cancelled."""
+        """Hash the local data and compare it with peers' whenever a Raft entry requests that, until cancelled."""
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             nursery.start_soon(self._have_all_look)
             nursery.start_soon(self._follow_groups, nursery)
@@ -171,7 +174,7 @@ class ConsistencyChecker:
             self._diverged(part, why)
 
     async def _serve(self, caller: Caller, ask: AskDigest) -> Digest:
-        """Return the local digest at a check entry, waiting if the requester reached that entry first."""
+        """Answer a peer's request for the local data's hash at a Raft index, waiting if this node is behind."""
         with trio.move_on_after(WAIT_S):
             while (
                 looked := self._looked.get(ask.part, _LatestCheck())

@@ -19,7 +19,7 @@ DEFERRED_S = 0.1
 
 
 class DeferredCommits:
-    """Decides which commits of a state file can be deferred, and flushes them later.
+    """Delays SQLite commits, so that Raft entries applied in quick succession share one transaction.
 
     Args:
         state: The state file.
@@ -38,12 +38,15 @@ class DeferredCommits:
         self._state.flush()
 
     def show_until(self, until: float) -> None:
-        """Commit deferred changes, and defer no more until the trio time `until`, so that readers need not ask."""
+        """Commit deferred SQLite changes, and defer no more until the trio time `until`.
+
+        Until then, other connections see every applied entry without requesting a commit.
+        """
         self._read_until = until
         self._state.flush()
 
     async def run(self) -> None:
-        """Enable deferral and flush periodically until cancelled. Raises as `SqliteState.flush`."""
+        """Let SQLite commits be deferred, and flush them periodically until cancelled. Raises if a flush fails."""
         self._state.may_defer = self._may_defer
         try:
             while True:

@@ -11,11 +11,13 @@ from consensus.ledger.ledger_facts import Context
 
 
 class _Rollback(Exception):
-    """Raised into a batch to roll it back."""
+    """Thrown into a SQLite transaction's context manager to roll back a partly applied Raft entry."""
 
 
 class LongEntry:
-    """An entry being applied in steps. It holds a transaction until `go_on` finishes or `break_off` is called.
+    """A slow Raft entry that is being applied in steps, so that the event loop keeps running.
+
+    It holds a SQLite transaction until `go_on` finishes or `break_off` is called.
 
     Args:
         state: The state file that the entry changes.
@@ -38,7 +40,9 @@ class LongEntry:
         self._batch.__enter__()
 
     def go_on(self, stint_s: float) -> Result | None:
-        """Apply steps for about `stint_s` seconds; with 0, apply exactly one step and commit without a thread.
+        """Continue applying the Raft entry for about `stint_s` seconds.
+
+        With 0, apply exactly one step, and commit without a background thread.
 
         Returns:
             The result, or None if work remains. Any result but `Done` means that the entry was rolled back.

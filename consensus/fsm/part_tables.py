@@ -18,21 +18,24 @@ class PartTables(Protocol):
 
 @runtime_checkable
 class IncrementalTables(PartTables, Protocol):
-    """A `PartTables` that can apply long-running entries in steps."""
+    """The interface of a SQLite-backed state machine that can apply slow Raft entries in short steps."""
 
     def takes_long(self, payload: bytes) -> bool:
-        """Return whether this entry must be applied with `steps` instead of `run`."""
+        """Return whether this Raft entry is so slow that it must be applied in steps rather than in one call."""
 
     def steps(self, payload: bytes, context: Context) -> Generator[None, None, Result]:
         """Apply an entry step by step in its own transaction, which is rolled back if the entry is refused."""
 
     def refuse(self, payload: bytes) -> None:
-        """Apply, in a new transaction, the changes that a long entry makes even when it is refused and rolled back."""
+        """Clean up, in a new transaction, after a Raft entry that was applied in steps is refused and rolled back."""
 
 
 @runtime_checkable
 class GaplessTables(PartTables, Protocol):
-    """A `PartTables` whose entries change meaning if earlier ones are lost; see `consensus.fsm.parts.GaplessPart`."""
+    """The interface of a SQLite-backed state machine whose operations can span several Raft entries.
+
+    Its entries change meaning if earlier ones are lost; see `consensus.fsm.parts.GaplessPart`.
+    """
 
     def break_off(self) -> None:
-        """Discard unfinished work that lost entries would have continued. Called inside a transaction."""
+        """Discard unfinished multi-entry operations after a recovery lost Raft entries. Called in a transaction."""

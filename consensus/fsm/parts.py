@@ -44,7 +44,9 @@ class Part(Protocol):
         """
 
     def snapshot(self, at: int) -> bytes:
-        """Return the state as canonical bytes, or a marker if it is file-backed; b"" if no entry was applied yet.
+        """Return this state machine's section of a Raft snapshot; b"" if no entry was applied yet.
+
+        It is the state as canonical bytes or, if the state is in a file, a marker of the last applied entry.
 
         Args:
             at: The group's applied index. A file that is ahead returns its marker as of this index.
@@ -54,7 +56,7 @@ class Part(Protocol):
         """Raise DamagedError unless `snapshot` could have written these bytes; change nothing."""
 
     def restore(self, payload: bytes) -> None:
-        """Restore the state from a snapshot. If the local file cannot supply that state, `wanted` is set.
+        """Restore the state from a Raft snapshot. If the local file lacks it, request a peer's copy via `wanted`.
 
         Raises:
             DamagedError: The payload is not a valid snapshot.
@@ -67,16 +69,17 @@ class StoredPart(Part, Protocol):
 
     @property
     def wanted(self) -> tuple[int, int] | None:
-        """The index and term of an entry that the file should include but lacks; None if no copy must be fetched."""
+        """The index and term of a Raft entry that the local file lacks, and a peer's copy must supply; or None."""
 
     def go_without(self, term: int) -> None:
-        """Give up on the missing data, and treat the local file as the state at the `wanted` entry. Blocks.
+        """Accept data loss in a forced recovery: use the local file instead of waiting for a peer's copy. Blocks.
 
-        The entry is recorded under `term`, so that no node mistakes its own file for the same state.
+        The missing Raft entry (`wanted`) is recorded as applied under `term`, so that no node mistakes its own file for
+        the same state.
         """
 
     def batch(self) -> AbstractContextManager[None]:
-        """Return a context that makes all `run` calls in it one transaction. If it raises, the process must exit."""
+        """Return a context that applies Raft entries in one transaction. If it raises, the process must exit."""
 
     def is_ahead(self, applied: int) -> bool:
         """Return whether the file includes entries that log replay, now at index `applied`, has yet to reach.
@@ -94,7 +97,7 @@ class StoredPart(Part, Protocol):
 
     @property
     def has_room(self) -> bool:
-        """Whether the disk has space for a whole batch, which would be rolled back if space ran out."""
+        """Whether the disk has space to apply a batch of Raft entries; all are rolled back if it runs out."""
 
     @property
     def is_grown(self) -> bool:
@@ -102,10 +105,13 @@ class StoredPart(Part, Protocol):
 
     @property
     def is_overdue(self) -> bool:
-        """Whether a checkpoint is overdue; `run` raises `Unfinished` until one has completed."""
+        """Whether the file's write-ahead log needs a checkpoint before any more Raft entries can be applied.
+
+        `run` raises `Unfinished` until the checkpoint has completed.
+        """
 
     def take_view(self) -> PartView | None:
-        """Return a read view of the state at the last `CHECK` entry; None if there was none since the last call."""
+        """Return the read snapshot taken for the latest cross-replica consistency check; None if it is not new."""
 
     on_damage: Callable[[DamagedError], None]
     """Called when the file is found to be damaged. The node must restart, and then fetches a copy."""
@@ -117,7 +123,7 @@ class StoredPart(Part, Protocol):
         """Checkpoint the file, so that all entries applied so far survive a power loss. Call it in a thread."""
 
     def mind_long_log(self) -> None:
-        """Mark another checkpoint as overdue if the last one left work that requires writes to pause."""
+        """Require another checkpoint, with writes paused, if the last left a long write-ahead log to truncate."""
 
     def give(self) -> Callable[[], PartCopy]:
         """Return a function that copies the current state. It is slow: run it in a thread while applying continues.
@@ -126,10 +132,10 @@ class StoredPart(Part, Protocol):
         """
 
     def receive(self) -> ReceivedPart:
-        """Return a sink for the chunks of a peer's copy. Only one may be open at a time."""
+        """Return a writer for downloading a peer's copy of the state machine's file. Only one may be open."""
 
     def prepare(self, received: ReceivedPart) -> Callable[[], None]:
-        """Verify a fully received copy, and return a function that installs it. Call this in a thread.
+        """Verify a state machine's file downloaded from a peer; return a function to install it. Call in a thread.
 
         Raises:
             DamagedError: It is not a valid copy of this sub-state-machine.
@@ -142,12 +148,17 @@ class MigratedPart(Protocol):
     """A file-backed sub-state-machine that older versions stored whole in their snapshots."""
 
     def move_in(self, payload: bytes, at: int) -> bytes:
-        """Move the state from an old-format snapshot at index `at` into the file, and return its marker."""
+        """Migrate the data in an old-format Raft snapshot at index `at` into the state machine's own file.
+
+        Return the log position that stands for that data in current snapshots.
+        """
 
 
 @runtime_checkable
 class GaplessPart(Protocol):
-    """A file-backed sub-state-machine that refuses entries of older terms after a recovery gave up its data.
+    """A file-backed state machine whose Raft entries are valid only if no earlier ones were lost.
+
+    After a forced recovery (`freecloud recover`) continued without its file, it refuses entries of older terms.
 
     The log before that recovery no longer reproduces its state, so no peer may catch up from there
     (`consensus.replica.group_serving`).
@@ -155,12 +166,16 @@ class GaplessPart(Protocol):
 
     @property
     def gap_term(self) -> int:
-        """The term of the last recovery that gave up this file's data; 0 if none did, or the file is missing."""
+        """The Raft term of the last forced recovery that accepted losing this state machine's data.
+
+        It is 0 if there was none, or while the file must be fetched from a peer.
+        """
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """Stop waiting at startup for data that a recovery gave up, if that recovery's term is among the log's.
+        """At startup, stop waiting for a peer's copy of the file if a forced recovery accepted losing that data.
 
-        Otherwise the node stopped before the new epoch was opened, and the old epoch may continue.
+        This applies only if the recovery's term is among the Raft log's `terms`. Otherwise the node stopped before the
+        recovery took effect, and the old history may continue.
         """
 
 
@@ -201,7 +216,7 @@ class ReceivedPart(Protocol):
         """The number of bytes received, which is also the next offset to request."""
 
     def write(self, payload: bytes) -> None:
-        """Append the next chunk. Raises as `StoredPart.prepare`."""
+        """Append the next chunk of the file being downloaded from a peer. Raises as `StoredPart.prepare`."""
 
     def close(self) -> None:
-        """Delete the received data, after it was installed or abandoned."""
+        """Delete the temporary download of a peer's file, after it was installed or abandoned."""

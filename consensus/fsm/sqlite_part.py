@@ -232,7 +232,10 @@ class SqlitePart(Generic[TablesT]):
         return result
 
     def _give_up(self) -> None:
-        """Roll back a long entry in progress. If it is already committing, the file ends up ahead of log replay."""
+        """Roll back a Raft entry that is being applied in steps, if there is one.
+
+        If its SQLite commit has begun, it finishes, and the file is then ahead of the Raft group's applied index.
+        """
         long, self._long = self._long, None
         with suppress(NoSpace):  # a failed commit rolls it back too
             if long is not None and long.break_off():
@@ -299,7 +302,10 @@ class SqlitePart(Generic[TablesT]):
 
     @property
     def gap_term(self) -> int:
-        """The term of the last recovery that gave up this file's data; always 0 unless it has `GaplessTables`."""
+        """The Raft term of the last forced recovery that accepted losing this file's data, or 0.
+
+        Only state machines whose entries depend on earlier ones (`GaplessTables`) record it.
+        """
         return 0 if self._wanted else self._noted_gap()
 
     def recall_gap(self, terms: Container[int]) -> None:
@@ -347,7 +353,10 @@ class SqlitePart(Generic[TablesT]):
         return self._disk.free_bytes() > ROOM_BYTES and not self._state.is_overdue
 
     def deferred_commits(self) -> DeferredCommits:
-        """Create the file's `DeferredCommits`. Call it once, from the code that knows when other connections read."""
+        """Create the object that delays this file's SQLite commits, so that several Raft entries share one.
+
+        Call it once, from the code that knows when other connections read.
+        """
         return DeferredCommits(self._state, lambda: self.has_room)
 
     @property
@@ -430,7 +439,7 @@ class _DamageGuard(Generic[GivenT]):
 
 
 class _View:
-    """Adapts a `StateView` to the `PartView` interface."""
+    """A read snapshot of a state machine's SQLite file, hashed to compare replicas; implements `PartView`."""
 
     def __init__(self, view: StateView) -> None:
         self._view = view
@@ -440,7 +449,10 @@ class _View:
         return self._view.head.applied
 
     def take_digest(self) -> bytes:
-        """Return the schema version and row digest, omitting recorded results, which nodes prune independently."""
+        """Return the schema version and a hash of the rows, for comparing replicas.
+
+        The table of past Raft entries' results is omitted, because nodes prune it independently.
+        """
         with self._view as view:
             found = view.digest(leave_out=frozenset({"answers"}))
         return b"%d:%b" % (found.tables, found.digest)
@@ -450,5 +462,5 @@ class _View:
 
 
 def _other_history(index: int) -> DamagedError:
-    """Return the error for a state file that diverges from the Raft log, such as one from an abandoned epoch."""
+    """Return the error for a SQLite file whose applied entries differ from the Raft log, as after a recovery."""
     return DamagedError(f"a state file diverges from the Raft log at entry {index}", code="damaged.state")

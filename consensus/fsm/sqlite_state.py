@@ -106,7 +106,7 @@ class SqliteState:
     # --- reading ----------------------------------------------------------------------------------------------
 
     def rows(self, statement: str, bindings: Sequence[Value] = ()) -> Rows:
-        """Yield a query's rows, including the open batch's changes. Consume them all before the next write."""
+        """Yield a query's rows, including uncommitted changes. Consume them all before the next write."""
         with told(self._path):
             yield from self._opened().execute(statement, bindings)
 
@@ -211,7 +211,10 @@ class SqliteState:
         self._is_changing = self._is_deferred = False
 
     def commit_aside(self) -> BackgroundCommit:
-        """Start the commit in a thread, as the last step of a `batch`, whose exit reports errors. Reads wait for it."""
+        """Start the open transaction's COMMIT in a thread. Reads wait for it.
+
+        Call this last inside `with batch()`; leaving that block raises any error of the commit.
+        """
         if self._aside is None:
             self._aside = BackgroundCommit(self._write_last())
         return self._aside
@@ -226,7 +229,7 @@ class SqliteState:
         return connection
 
     def _roll_back(self, why: BaseException) -> None:
-        """Roll back the open transaction. If `why` is a SQLite error, raise its translation."""
+        """Roll back the open transaction. If the cause `why` is a SQLite error, raise it as a freecloud error."""
         connection = self._opened()
         self.applied, self.term, self.note = self._before
         self.generation += 1
@@ -245,16 +248,16 @@ class SqliteState:
 
     @property
     def is_changing(self) -> bool:
-        """Whether a `batch` is open."""
+        """Whether a write transaction's block (`with batch()`) is in progress."""
         return self._is_changing
 
     def run(self, statement: str, bindings: Sequence[Value] = ()) -> None:
-        """Execute a write statement inside a `batch`."""
+        """Execute a write statement in the transaction that `batch` opened."""
         assert self._is_changing, "a change belongs to the entry that makes it"
         self._opened().execute(statement, bindings)
 
     def run_each(self, statement: str, bindings: Iterable[Sequence[Value]]) -> None:
-        """Execute a write statement once per set of bindings, inside a `batch`."""
+        """Execute a write statement once per set of bindings, in the transaction that `batch` opened."""
         assert self._is_changing, "a change belongs to the entry that makes it"
         self._opened().executemany(statement, bindings)
 
@@ -273,7 +276,7 @@ class SqliteState:
         self._on_rest.append(forget)
 
     def advance(self, index: int, term: int) -> None:
-        """Set the applied index and term, which are written when the `batch` commits."""
+        """Set the index and term of the last applied Raft entry; they are saved when the transaction commits."""
         assert self._is_changing, "the index is written with what it stands for"
         self.applied, self.term = index, term
 
@@ -291,13 +294,14 @@ class SqliteState:
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the next batch would block on a checkpoint. If so, pause applying and checkpoint in a thread."""
+        """Whether the next write would block on a WAL checkpoint. If so, pause writes and run it in a thread."""
         return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
 
     def mind_long_log(self) -> None:
-        """Make another checkpoint overdue if the last one left a long WAL to truncate. Call on the writer's thread.
+        """Require another checkpoint before any write if the last one left a long WAL to truncate.
 
-        Otherwise the next batch would truncate the WAL, blocking the event loop for a millisecond per MiB.
+        Otherwise the next transaction would truncate the WAL, blocking the event loop for a millisecond per MiB. Call
+        this on the writer's thread.
         """
         if self._logged_pages or self._log_pages < SETTLE_PAGES or self._is_changing or self._is_deferred:
             return
@@ -341,7 +345,7 @@ class SqliteState:
     # --- replacing the state ------------------------------------------------------------------------------------
 
     def receive(self) -> ReceivedCopy:
-        """Return a sink for the chunks of a peer's copy. Only one may be open at a time."""
+        """Return a writer for downloading a peer's copy of the SQLite file. Only one may be open at a time."""
         return ReceivedCopy(self._disk, self.folder)
 
     def prepare(self, received: ReceivedCopy) -> Head:
@@ -370,7 +374,7 @@ class SqliteState:
         return head
 
     def become(self) -> None:
-        """Replace the state with the file staged by `prepare`, using an atomic rename."""
+        """Atomically replace the SQLite file with the peer's copy that `prepare` verified and staged."""
         with self._settling:
             self.rest()
             self._put_in_place(PREPARED)

@@ -41,7 +41,7 @@ _STREAM_HEAD = struct.Struct(f"<8sH{KEY_BYTES}s")
 
 @dataclass(frozen=True, slots=True)
 class StateDigest:
-    """A digest of a state's rows. Two digests are comparable only if `applied` and `tables` are equal."""
+    """A hash of a state machine's rows, comparable between replicas at the same Raft index and schema version."""
 
     applied: int
     tables: int  # the schema version, because another release may store the same state differently
@@ -166,7 +166,7 @@ class ReceivedCopy:
         self._file = self._disk.create(RECEIVED)
 
     def write(self, payload: bytes) -> None:
-        """Append the next chunk.
+        """Append the next chunk of the SQLite file being downloaded from a peer.
 
         Raises:
             DamagedError: The stream's header is invalid.
@@ -183,7 +183,7 @@ class ReceivedCopy:
         self.size_bytes += len(payload)
 
     def close(self) -> None:
-        """Delete the received data, after it was installed or abandoned."""
+        """Delete the temporary download of a peer's SQLite file, after it was installed or abandoned."""
         self._disk.close(self._file)
         self._disk.remove(RECEIVED)
 

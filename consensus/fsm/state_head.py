@@ -43,7 +43,7 @@ class Tables:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The contents of a state file's header row."""
+    """The header row of a state machine's SQLite file: its transaction count and last applied Raft entry."""
 
     changes: int = 0  # transactions since the file was created; identifies each state of the file
     applied: int = 0  # the index of the last applied entry
@@ -61,12 +61,12 @@ def create_tables(connection: apsw.Connection, tables: Tables) -> None:
 
 
 def write_head(connection: apsw.Connection, tables: Tables, head: Head) -> None:
-    """Write the header row. Call this last in the transaction that `head` describes."""
+    """Write the SQLite file's header row, which holds the applied Raft index. Call it last in a transaction."""
     connection.execute(_PUT, (_FORMAT, tables.version, head.changes, head.applied, head.term, head.note))
 
 
 def read_head(connection: apsw.Connection) -> Head:
-    """Return the header row that the connection currently sees, whatever the schema version."""
+    """Return the SQLite file's header row, which holds the applied Raft index, whatever the schema version."""
     _, _, changes, applied, term, note = _row(connection)
     return Head(changes, applied, term, note)
 

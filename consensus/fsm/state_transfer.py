@@ -130,7 +130,7 @@ class StateTransfers:
         server.register(COPY, self._serve)
 
     async def run(self) -> None:
-        """Hold outgoing copies, fetch missing files and run checkpoints, until cancelled.
+        """Serve state machines' files to peers, fetch missing ones and checkpoint their WALs, until cancelled.
 
         Raises:
             DiskError: The process must exit.
@@ -153,7 +153,10 @@ class StateTransfers:
             self._given.clear()
 
     def look(self) -> None:
-        """Wake the background task if a file is missing or may need a checkpoint. Called after every change."""
+        """Wake the background task if a state machine's file must be fetched or may need a WAL checkpoint.
+
+        Called after every change of the replicated state.
+        """
         is_time = trio.current_time() >= self._settle_at
         for part in self._parts.values():
             if is_time or part.wanted or part.is_overdue:
@@ -217,7 +220,7 @@ class StateTransfers:
         return False
 
     async def _fetch_from(self, source: NodeId, received: ReceivedPart, ask: AskCopy) -> None:
-        """Download one copy from `source`. Retry after link failures, but give up if the peer has dropped the copy."""
+        """Download a state machine's file from a peer. Retry on link failures, unless the peer deleted its copy."""
         until = trio.current_time() + STALL_S
         while True:
             try:
@@ -249,7 +252,10 @@ class StateTransfers:
         return CopyPiece(number, given.copy.size_bytes, payload)
 
     async def _begin(self, asker: NodeId, ask: AskCopy) -> int:
-        """Return the id of a copy that includes the requested entry, reusing another peer's copy if possible."""
+        """Copy a state machine's file for a peer to download, and return the copy's id.
+
+        The copy includes the requested Raft entry. One made for another peer is reused if possible.
+        """
         part = self._parts.get(ask.part)
         if part is None or self._nursery is None:
             raise MissingError(f"this node has no state named {ask.part!r}")
@@ -276,16 +282,17 @@ class StateTransfers:
             return number
 
     def _given_up(self, asker: NodeId, gap_term: int) -> FreecloudError:
-        """Return the error for a request for a state file that a recovery gave up.
+        """Return the error for a peer that requests a state machine's file that was lost in a forced recovery.
 
-        It is retryable at first, so that the requester can get a new snapshot; fencing would reset all its groups.
+        It is retryable at first, so that the peer can get a newer snapshot; a final refusal can make it discard and
+        resync all its Raft groups.
         """
         what, now = "the mesh was recovered without that state file", trio.current_time()
         since = self._before_gap.setdefault((asker, gap_term), now)
         return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 
     def _make_room(self, asker: NodeId, part: str) -> None:
-        """Delete idle outgoing copies that are of the same file or would exceed `COPIES_MAX`."""
+        """Before copying a file for a peer, delete idle earlier copies of it, and idle others if at the limit."""
         for number, given in list(self._given.items()):
             given.readers.pop(asker, None)  # a peer fetches one copy at a time
             if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):
@@ -321,7 +328,7 @@ class _OutgoingCopy:
         return not self.reading and all(at + PIECE_S <= trio.current_time() for at in self.readers.values())
 
     async def read(self, asker: NodeId, offset: int, threads: trio.CapacityLimiter) -> bytes:
-        """Return one chunk of the copy, or b"" on a read error."""
+        """Read one chunk of the state machine's file that a peer is downloading; return b"" on a read error."""
         self.reading += 1
         try:
             payload = await trio.to_thread.run_sync(self.copy.read, offset, PIECE_BYTES, limiter=threads)

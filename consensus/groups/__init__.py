@@ -1,4 +1,4 @@
-"""Index groups: the Raft groups of the object index, which run alongside the cluster-state group (the ledger).
+"""Index groups: the Raft groups that replicate the file store's object index, alongside the cluster-state group.
 
 They are created through the cluster state, get their voters from the storage layout, and sleep while idle.
 `consensus.groups.service` runs all of them on a node, and `consensus.groups.hosted` reads from and proposes to one.

@@ -1,4 +1,4 @@
-"""RPCs for index groups: the cluster-state group's methods, wrapped in an envelope with the group number."""
+"""RPCs for the object index's Raft groups: the cluster-state group's methods, tagged with a group number."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class GroupCalls:
         return method.decode_response(told.answer)
 
     def answer(self, method: Method[Any, Any], told: object) -> GroupAnswer:
-        """Encode a response and wrap it with the group's epoch."""
+        """Encode an RPC response, tagged with the Raft group's epoch (which changes at each forced recovery)."""
         return GroupAnswer(self._epoch(), method.codec.encode(told))
 
 

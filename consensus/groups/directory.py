@@ -1,4 +1,4 @@
-"""The authoritative list of index groups, a sub-state-machine of the cluster state.
+"""The cluster state's authoritative list of the Raft groups that replicate the file store's object index.
 
 One entry creates a group and names all its initial voters, so every node starts from the same state and the founder
 never acknowledges a write alone. After that, the group's own log determines its voters.
@@ -36,7 +36,7 @@ Stores = tuple[tuple[NodeId, bytes], ...]
 @DIRECTORY.message("groups.found")
 @dataclass(frozen=True, slots=True)
 class FoundGroup:
-    """Creates an index group with these voters, unless the slot already has one."""
+    """The entry that creates the Raft group for one slot (shard) of the object index, unless it has one."""
 
     slot: int
     voters: Stores
@@ -45,7 +45,10 @@ class FoundGroup:
 @DIRECTORY.message("groups.note-epoch")
 @dataclass(frozen=True, slots=True)
 class NoteEpoch:
-    """Records that a group recovered from quorum loss. Nodes from older epochs may only observe until caught up."""
+    """The entry that records a Raft group's new epoch (generation) after a forced recovery from quorum loss.
+
+    Nodes still in an older epoch may only copy the log, without voting, until they have caught up.
+    """
 
     slot: int
     epoch: int
@@ -53,7 +56,7 @@ class NoteEpoch:
 
 @dataclass(frozen=True, slots=True)
 class GroupRecord:
-    """An index group's record in the cluster state."""
+    """The cluster state's record of one of the object index's Raft groups: its id, first voters and last recovery."""
 
     slot: int
     number: int  # used in logs and messages; differs from that of a group created in an abandoned epoch
@@ -69,12 +72,12 @@ class DirectorySnapshot:
 
 
 def for_directory(change: FoundGroup | NoteEpoch) -> ForPart:
-    """Wrap a group directory change in a ledger entry."""
+    """Wrap a change to the list of Raft groups in an entry for the cluster state's Raft log."""
     return ForPart(PART, DIRECTORY.encode(change))
 
 
 class Directory:
-    """The sub-state-machine that lists the index groups; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine that lists the object index's Raft groups; see `consensus.fsm.parts.Part`."""
 
     name = PART
 

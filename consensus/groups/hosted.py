@@ -1,4 +1,4 @@
-"""A node's interface for proposing to and reading from one index group, as `Ledger` is for the cluster state."""
+"""A node's interface for proposing to and reading from one of the Raft groups of the file store's object index."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ ROUSE_EVERY_S = 1.0
 
 
 class HostedGroup:
-    """An index group running on this node. Constructing it adds it to the ledger's host.
+    """This node's handle for reading from and proposing to one Raft group of the file store's object index.
+
+    Constructing it registers the group with the host, the loop that does the I/O for all local Raft groups.
 
     Args:
         record: The group's record in the cluster state.
@@ -91,11 +93,11 @@ class HostedGroup:
             nursery.start_soon(self._proposals.run)
 
     def wake(self) -> None:
-        """Make the host process this group's output, after the group received input."""
+        """Wake the node's Raft I/O loop to handle this group's pending messages and log writes."""
         self._ledger.host.wake(self.number)
 
     def note_members(self) -> None:
-        """Refresh the pull sources and pending proposals after the members or the leader changed."""
+        """After the members or the leader changed, update the peers to fetch the log from and pending proposals."""
         self._ledger.host.refresh_sources(self.number)
         self._proposals.note_change()
 
@@ -107,7 +109,7 @@ class HostedGroup:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the local copy is known to predate the group's latest recovery."""
+        """Whether this node is known to have missed the Raft group's latest forced recovery from quorum loss."""
         return self.group.epoch < max(self.group.noted_epoch, self.calls.newest_epoch)
 
     def quorum(self) -> Quorum:
@@ -204,14 +206,17 @@ class HostedGroup:
     # --- choosing peers -----------------------------------------------------------------------------------------
 
     def _sources_of_copies(self) -> Sequence[NodeId]:
-        """Return the peers to pull the log from, preferring voters, because an observer may be asleep and behind."""
+        """Return the peers to fetch the Raft log from, preferring voters, because idle non-voters may be behind."""
         if self.group.asks_in_vain:
             return self._others()
         voters, linked = self._voters(), self._peers.linked()
         return [node_id for node_id in voters if node_id in linked] or voters
 
     def _voters(self) -> Sequence[NodeId]:
-        """Return the other voters. An observer adds the desired voters, because its configuration may be stale."""
+        """Return the Raft group's other voters, as the peers to send requests to.
+
+        A node outside the Raft configuration adds the nodes that should be voters, because its view may be stale.
+        """
         voters = {*self.group.configuration.all_voters()}
         if self.group.mode is Mode.OBSERVER:
             voters |= wished_voters(self.slot, self._ledger.state)

@@ -35,7 +35,7 @@ LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
 @dataclass(frozen=True, slots=True)
 class Lull:
-    """The term and commit index at which a group's leader went to sleep."""
+    """The term and commit index at which an idle Raft group's leader went to sleep (stopped its timers)."""
 
     group: int
     term: int
@@ -44,7 +44,7 @@ class Lull:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The epoch and applied index of one node's copy of a group."""
+    """One node's position in a Raft group: its epoch (changed by each forced recovery) and its applied index."""
 
     group: int
     epoch: int
@@ -54,7 +54,7 @@ class Progress:
 @LIVENESS.message("groups.asleep")
 @dataclass(frozen=True, slots=True)
 class Asleep:
-    """A heartbeat that lists all sleeping groups that the sender leads and the receiver belongs to."""
+    """One combined heartbeat for all idle Raft groups that the sender leads and the receiver belongs to."""
 
     lulls: tuple[Lull, ...]
 
@@ -62,7 +62,10 @@ class Asleep:
 @LIVENESS.message("groups.compare")
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """Reports the sender's progress in all sleeping groups that it observes."""
+    """A message with the sender's applied index in each idle Raft group that it copies without being a member.
+
+    Whichever of the two nodes is behind then catches up.
+    """
 
     copies: tuple[Progress, ...]
 
@@ -70,7 +73,7 @@ class Compare:
 @LIVENESS.message("groups.rouse")
 @dataclass(frozen=True, slots=True)
 class Rouse:
-    """Asks the receiver to wake these groups, because the sender's position differs from the one it was sent."""
+    """Asks the receiver to wake these idle Raft groups, because the two nodes' log positions in them differ."""
 
     groups: tuple[int, ...]
 
@@ -107,7 +110,7 @@ class Liveness:
         self._groups[number] = group
 
     def set_neighbours(self, neighbours: Sequence[NodeId]) -> None:
-        """Set the linked trusted nodes with which sleeping observers compare their progress."""
+        """Set the connected trusted peers with which this node compares its log positions in idle Raft groups."""
         self._neighbours = neighbours
 
     def look(self, now: float) -> None:
@@ -144,7 +147,10 @@ class Liveness:
                     self._rouse(now, number)
 
     def _follow(self, now: float, leader: NodeId, lulls: Sequence[Lull]) -> bool:
-        """Put local followers to sleep or wake them to match a leader's list; return whether all listed ones sleep."""
+        """Pause or wake local followers to match a leader's list of its idle Raft groups.
+
+        Return whether all listed groups are now paused on this node.
+        """
         told = {lull.group: lull for lull in lulls}
         unlike, asleep = [], 0
         for number, group in self._groups.items():

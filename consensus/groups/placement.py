@@ -1,8 +1,8 @@
-"""Pure functions that choose an index group's desired voters from the storage layout.
+"""Pure functions that choose the desired voters of each Raft group of the file store's object index.
 
-A group has as many voters as the cluster-state group, so it tolerates as many failures. They are the three holders of
-the partition at its position on the ring, then those of the following partitions, spread over zones. The actual voters
-are in the group's own Raft configuration.
+A group has as many voters as the cluster-state group, so it tolerates as many failures. They are the three nodes that
+store the partition at its position on the hash ring, then those of the following partitions, spread over zones. The
+actual voters are in the group's own Raft configuration.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()
 
 
 def _along_the_ring(slot: int, ledger: LedgerState) -> Iterator[NodeId]:
-    """Yield voter candidates, with repeats: the holders of the group's partitions in ring order, then all members."""
+    """Yield voter candidates for a Raft group in order of preference, with repeats.
+
+    The nodes that store the partitions on the group's arc of the hash ring come first, then all members.
+    """
     if (table := ledger.layout.table) is not None:
         first = SLOTS.index(slot) * ARC
         for partition in range(first, first + ARC):

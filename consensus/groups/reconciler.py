@@ -1,4 +1,4 @@
-"""The membership reconciler, with which an index group's leader moves it to the desired voters step by step.
+"""Moves a Raft group of the object index to its desired voters, one step at a time. It runs on the group's leader.
 
     node removed, or new Raft store  → removed from the configuration
     node is desired                  → enrolled → learner → voter, replacing one that is not desired
@@ -56,7 +56,7 @@ Step = Enrol | Seals | Change | HandOver | Wait
 
 
 def seals_of(ledger: LedgerState) -> Seals:
-    """Return the oldest data key generation that the local cluster state allows for new data."""
+    """Return the oldest generation of the data encryption key that the local cluster state allows for new data."""
     newest = ledger.newest_key("data")
     generation = 0 if newest is None else newest.generation + newest.retire
     return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)
@@ -106,13 +106,16 @@ def next_step(
 
 
 def should_hand_over(me: NodeId, voters: frozenset[NodeId], ledger: LedgerState) -> bool:
-    """Check whether the leader is stopping and the other running voters are not, so that none would hand it back."""
+    """Return whether this leader should transfer leadership because its node is shutting down.
+
+    Other voters must be running, and none of them shutting down, so that none would hand it back.
+    """
     running = [member for node, member in ledger.active_members().items() if node in voters and node not in ledger.outs]
     return len(running) > 1 and [member.node_id for member in running if is_stopping(member)] == [me]
 
 
 class MembershipReconciler:
-    """Reconciles one index group's membership while this node leads the group."""
+    """Changes the voters of one of the object index's Raft groups to the desired ones, while this node leads it."""
 
     def __init__(self, slot: int, group: SleepingGroup) -> None:
         self._slot = slot
@@ -123,7 +126,7 @@ class MembershipReconciler:
         self.again_at = ASLEEP
 
     def look(self, now: float, ledger: LedgerState, wall_ms: int) -> bool:
-        """Take the next reconciliation step, and return whether the group may have new output.
+        """Take the next step towards the desired voters; return whether the Raft group may now have I/O to do.
 
         Call this at `again_at`, and whenever the cluster state or the group's leader or voters change.
         """
@@ -178,7 +181,10 @@ class MembershipReconciler:
                 return False
 
     def _hand_over(self, now: float) -> bool:
-        """Transfer leadership, with backoff: the target may still be fetching its file, and each try blocks writes."""
+        """Try to transfer Raft leadership, and return whether a transfer began.
+
+        Tries back off, because each blocks writes and the target may still be downloading the group's data.
+        """
         if not isinstance(self._group.transfer(now), str):
             return False
         self._hand_over_at = now + self._hand_over_s

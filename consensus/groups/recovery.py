@@ -1,4 +1,4 @@
-"""`freecloud recover` for index groups: each continues from the survivor with its best log.
+"""`freecloud recover` for the object index's Raft groups: each continues from the surviving node with the best log.
 
 A group's voters differ from the cluster-state group's, so either may lose its quorum alone. A group counts as lost only
 if its reachable voters with intact Raft state are not a quorum, so they cannot elect a rival to the new leader. A node
@@ -50,14 +50,14 @@ class Remains:
 
     @property
     def rank(self) -> tuple[int, bool, int, int, NodeId]:
-        """The sort key for choosing the best survivor, as in `consensus.ledger.recovery.Survivor`."""
+        """The sort key for choosing the node to recover from: the most recent and complete Raft state is highest."""
         return (self.epoch, self.is_complete, self.term, self.index, self.node_id)
 
 
 @RECOVERY.message("groups.remains-request")
 @dataclass(frozen=True, slots=True)
 class RemainsRequest:
-    """Requests a node's log position and status in every index group."""
+    """Requests a node's log position and status in each Raft group of the object index, to plan a recovery."""
 
 
 @RECOVERY.message("groups.remains")
@@ -69,7 +69,10 @@ class AllRemains:
 @RECOVERY.message("groups.next-epoch")
 @dataclass(frozen=True, slots=True)
 class NextEpoch:
-    """Asks a survivor to reserve an epoch number durably and, if `opens` is set, to open that epoch."""
+    """Asks a node to durably reserve a Raft group's next epoch (generation) number, to recover from quorum loss.
+
+    If `opens` is set, the node also starts that epoch as the only voter.
+    """
 
     group: int
     number: int
@@ -116,7 +119,7 @@ class GroupRecovery:
         server.register(NEXT_EPOCH, self._serve_next_epoch)
 
     async def run(self) -> None:
-        """Keep recording new group epochs in the cluster state, in case the node that opened one crashed."""
+        """Keep recording Raft groups' forced recoveries in the cluster state, in case their initiator crashed."""
         while True:
             news = self._groups.news
             try:
@@ -127,7 +130,7 @@ class GroupRecovery:
                 await news.wait()
 
     async def tell_ledger(self, *, deadline: float) -> None:
-        """Record local group epochs that the cluster state does not know yet. Raises as `Ledger.propose`."""
+        """Record local Raft groups' forced recoveries that the cluster state lacks. Raises as `Ledger.propose`."""
         for slot, hosted in tuple(self._groups.hosted.items()):
             if hosted.group.epoch > hosted.group.noted_epoch:
                 await self._ledger.propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), deadline=deadline)
@@ -159,7 +162,9 @@ class GroupRecovery:
         return {number: them for number, them in sorted(found.items()) if number not in alive and is_lost(them)}
 
     async def recover(self, survivors: Sequence[Remains], *, stays: NodeId | None, deadline: float) -> None:
-        """Make a group's best survivor open the next epoch. Only an operator may trigger this.
+        """Restart a Raft group that lost its quorum, with the most up-to-date surviving node as its only voter.
+
+        Only an operator may trigger this.
 
         Args:
             survivors: As returned by `lost`.
@@ -179,7 +184,10 @@ class GroupRecovery:
             await self._peers.call(each.node_id, NEXT_EPOCH, asked, deadline=deadline)
 
     async def see_through(self, numbers: Collection[int], *, deadline: float) -> None:
-        """Wait until these recovered groups serve reads, then record their epochs. Raises as `Ledger.propose`."""
+        """Wait until these recovered Raft groups serve reads, then record their recoveries in the cluster state.
+
+        Raises as `Ledger.propose`.
+        """
         for hosted in await self._groups.open_all(deadline=deadline):
             if hosted.number in numbers:
                 await hosted.read_barrier(deadline=deadline)

@@ -1,7 +1,7 @@
-"""Runs a node's index groups: opens those in the cluster state, reconciles their voters and closes idle files.
+"""Runs the object index's Raft groups on this node: opens them, reconciles their voters and closes idle files.
 
-One timer drives `consensus.groups.liveness` and all membership reconcilers. The groups themselves run on the ledger's
-host, and share its log, writer and fsyncs.
+One timer drives the heartbeats of idle groups (`consensus.groups.liveness`) and all membership reconcilers. The groups
+share the cluster-state group's I/O loop, log store and fsyncs.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ A node that has missed more must fetch the group's whole state file.
 
 
 class Groups:
-    """Manages all index groups on this node.
+    """Manages all Raft groups of the file store's object index on this node.
 
     Args:
         me: Identifies this node's Raft state and current boot.
@@ -114,7 +114,7 @@ class Groups:
     # --- requests -----------------------------------------------------------------------------------------------
 
     async def open(self, slot: int, *, deadline: float) -> HostedGroup | None:
-        """Return the group in a slot once it is open; None if the local cluster state lists none.
+        """Return the Raft group of a slot (shard) of the object index once it is open; None if none is known.
 
         Raises:
             DeadlineError: Its files were not opened in time.
@@ -129,9 +129,9 @@ class Groups:
         return [hosted for hosted in found if hosted is not None]
 
     async def found(self, slot: int, *, deadline: float) -> HostedGroup:
-        """Return the group in a slot, creating it if necessary.
+        """Return the Raft group of a slot (shard) of the object index, creating the group if necessary.
 
-        Its initial voters are the ledger's, because committing its creation proves that they have a quorum.
+        It starts with the cluster-state group's voters, because committing its creation proves that they have a quorum.
 
         Raises:
             FreecloudError: As `Ledger.propose`.
@@ -155,7 +155,7 @@ class Groups:
                 self._sleep.wake()
 
     async def read_barriers(self, *, deadline: float) -> dict[int, FreecloudError]:
-        """Run a read barrier on all known groups concurrently, and return the failures by slot."""
+        """Wait until each Raft group of the object index is up to date locally; return the errors by group slot."""
         failures: dict[int, FreecloudError] = {}
 
         async def ask(hosted: HostedGroup) -> None:
@@ -181,7 +181,10 @@ class Groups:
         return seals.generation
 
     async def retire_keys_of_all(self, *, deadline: float) -> None:
-        """Call `retire_keys` on every group. Failures are ignored, as a group without a quorum accepts no writes."""
+        """Make every Raft group of the object index refuse data encrypted under retired keys.
+
+        Failures are ignored, because a group without a quorum accepts no writes.
+        """
 
         async def retire(hosted: HostedGroup) -> None:
             with suppress(FreecloudError):
@@ -192,7 +195,7 @@ class Groups:
                 nursery.start_soon(retire, hosted)
 
     def leaning_on(self, node_id: NodeId, living: Collection[NodeId]) -> list[int]:
-        """Return the slots of the groups whose live voters form a quorum only if this node is included."""
+        """Return the Raft groups, by slot number, that would lose their quorum without the node `node_id`."""
         others = set(living) - {node_id}
         return [
             slot
@@ -204,7 +207,7 @@ class Groups:
     async def until_free_of(
         self, node_id: NodeId, living: Callable[[], Collection[NodeId]], *, deadline: float
     ) -> list[int]:
-        """Wait until no group needs this node for its quorum; return the slots that still do at the deadline."""
+        """Wait until no Raft group needs `node_id` for a quorum; on timeout return those that do, by slot number."""
         while (slots := self.leaning_on(node_id, living())) and trio.current_time() < deadline:
             for slot in slots:
                 self._hosted[slot].rouse()  # a sleeping observer would learn of the change seconds later

@@ -1,8 +1,9 @@
-"""A Raft group that sleeps (stops its timers) while idle, and votes only once this node's boot is registered.
+"""A Raft group that sleeps (stops its timers) while idle, and votes only once this node is known not to be a clone.
 
 A leader goes to sleep when it has had no requests for a while and all live followers are caught up. Followers sleep
-when its node reports that, and an observer when no entries have arrived for a while. Any request or message wakes a
-replica. `consensus.groups.liveness` detects a sleeping leader's failure, for all its groups at once.
+when its node reports that, and an observer (a non-member that copies the log) when no entries have arrived for a while.
+Any request or message wakes a replica. `consensus.groups.liveness` detects a sleeping leader's failure, for all its
+groups at once.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ The interval is short because a client is waiting.
 
 
 class SleepingGroup(Group):
-    """A `Group` that stops its timers while idle. It is an observer until `admit` lets it become a replica.
+    """A Raft group that stops its timers while idle. It only copies the log until `admit` lets it take part.
 
     Args:
         record: The group's record in the cluster state.
@@ -88,10 +89,10 @@ class SleepingGroup(Group):
     # --- admission ----------------------------------------------------------------------------------------------
 
     def admit(self, now: float, *, is_admitted: bool) -> bool:
-        """Set whether this node may be a replica, and return whether that changed.
+        """Set whether this node may vote and acknowledge entries in the Raft group; return whether that changed.
 
-        It may once the cluster state has registered this boot, which rules out stale clones, and records no later epoch
-        for this group. Until then it only pulls the log, and neither votes nor acknowledges entries.
+        It may once the cluster state has accepted this start of the node, which rules out stale clones, and records no
+        recovery of the group that the node has missed. Until then it only copies the log from peers.
         """
         if is_admitted == self._is_admitted:
             return False
@@ -101,7 +102,7 @@ class SleepingGroup(Group):
 
     @property
     def has_opened_epoch(self) -> bool:
-        """Whether this node opened the current epoch as sole voter; see `GroupCore.has_opened_epoch`."""
+        """Whether this node ran the Raft group's latest recovery from quorum loss and is still its only voter."""
         return self._core.has_opened_epoch()
 
     @property
@@ -135,7 +136,10 @@ class SleepingGroup(Group):
             self._stand_at = now + FIRST_STAND_S
 
     def recover(self, now: float, number: int) -> int | Refusal:
-        """Open the next epoch. The caller has found no quorum, so a leader remembered from sleep is forgotten."""
+        """Force a recovery from quorum loss, with this node as the Raft group's only voter.
+
+        The caller has found no quorum, so a leader remembered from before the group went idle is forgotten.
+        """
         self.rouse(now)
         if self._core.log.is_quiet:
             self._become_observer()
@@ -157,7 +161,10 @@ class SleepingGroup(Group):
         self.is_asleep, self.sleeps_under = False, None
 
     def sleep_under(self, now: float, leader: NodeId, term: int, commit: int) -> bool:
-        """Sleep if caught up with a leader that sleeps at this position. Return False if that leader must wake."""
+        """Stop this follower's timers if it is caught up with a leader that went idle at `term` and `commit`.
+
+        Return False if that leader must wake up instead.
+        """
         if self._replica is None:
             if commit > self.state.applied:
                 self.rouse(now)
@@ -283,7 +290,10 @@ class SleepingGroup(Group):
             super().peer_link_closed(now, node_id)
 
     def serve_pull(self, now: float, request: PullRequest) -> PullAnswer:
-        """Serve a pull without waking the group. Raises UnavailableError until caught up with the last recovery."""
+        """Answer a peer's request for log entries without waking this idle Raft group.
+
+        Raises UnavailableError until this node has caught up with the group's last forced recovery.
+        """
         if self.epoch < self.noted_epoch:
             # A peer that pulled these entries would be fenced, resync, and get them back from nodes that it served.
             raise UnavailableError("this node's copy predates the last recovery")

@@ -1,4 +1,4 @@
-"""The state machine of an index group: one file-backed sub-state-machine, plus sessions and membership data.
+"""The state machine of one Raft group of the object index: a SQLite file, plus proposal sessions and member data.
 
 A group cannot read the cluster state while applying, because the two logs have no common order. So its leader copies
 what it needs into the group's own log: each node's valid Raft store id, and which data keys are retired.
@@ -36,7 +36,7 @@ GROUP = Codec()
 @GROUP.message("group.enrol")
 @dataclass(frozen=True, slots=True)
 class Enrol:
-    """Registers the id of a node's valid Raft store in this group.
+    """The entry that records the id of a node's on-disk Raft log store, so that a wiped store is detected.
 
     Only the leader appends it, while the node is outside the configuration, so its old store's votes no longer matter.
     """
@@ -65,7 +65,7 @@ class GroupSnapshot:
 
 
 def for_group(change: Enrol | Seals) -> ForPart:
-    """Wrap a bookkeeping change in an entry for an index group's log."""
+    """Wrap a node's log store id, or a retirement of encryption keys, in an entry for a Raft group's own log."""
     return ForPart(OWN, GROUP.encode(change))
 
 
@@ -76,7 +76,10 @@ def genesis(record: GroupRecord) -> tuple[SnapshotMeta, bytes]:
 
 
 def enrolled(machine: StateMachine) -> PeerFacts:
-    """Return a lookup of the store ids enrolled in a group. Boots are checked separately, by `SleepingGroup.admit`."""
+    """Return a lookup of the Raft log store id that the group has recorded for each node, to detect wiped logs.
+
+    Clones of a node are detected separately; see `SleepingGroup.admit`.
+    """
     assert isinstance(machine, GroupState), "the ledger has facts of its own"
 
     def fact_of(node_id: NodeId) -> PeerFact | None:
@@ -87,7 +90,7 @@ def enrolled(machine: StateMachine) -> PeerFacts:
 
 
 class GroupState:
-    """The replicated state of an index group; implements `StateMachine`.
+    """The replicated state of one Raft group of the file store's object index; implements `StateMachine`.
 
     Args:
         part: The file-backed sub-state-machine with the group's data; this object owns it.
@@ -125,7 +128,7 @@ class GroupState:
         return result
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return nothing, because only the cluster state registers boots."""
+        """Return no node restarts for these entries, because only the cluster state's Raft log records restarts."""
         return {}
 
     def advance(self, index: int) -> None:
@@ -134,7 +137,7 @@ class GroupState:
             self.look_at_part()
 
     def look_at_part(self) -> None:
-        """Recheck whether the state file matches the applied index, and update `is_whole`."""
+        """Recheck whether the group's SQLite file is exactly at the applied index, neither ahead nor missing."""
         self.is_whole = self.part.wanted is None and not self.part.is_ahead(self.applied)
 
     def _apply_once(self, proposal: Proposal, context: Context) -> bytes:
@@ -192,7 +195,7 @@ class GroupState:
         return 0
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """Do nothing, because an index group's entries stay valid when earlier data was lost."""
+        """Do nothing: unlike SQL entries, the object index's entries stay valid after a recovery lost earlier data."""
 
     def go_without(self, term: int) -> None:
         if self.part.wanted is not None:

@@ -190,7 +190,7 @@ def _thinned(
     limit: int,
     copies: int,
 ) -> list[Row]:
-    """Return the partitions' holders without copies that exceed the replication factor or the zone limit.
+    """Return each partition's nodes, without copies beyond the replication factor or the per-zone limit.
 
     The node that is furthest over its share loses its copy first.
     """
@@ -208,7 +208,10 @@ def _thinned(
 
 
 def _crowd(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> Row:
-    """Return the holders of which one must drop its copy to meet the zone limit or replication factor, if any."""
+    """Return the nodes of which one must drop its copy of a partition; empty if there is no surplus copy.
+
+    A copy is surplus if it exceeds the per-zone limit or the replication factor.
+    """
     for node in row:
         zone = tuple(other for other in row if members[other].zone == members[node].zone)
         if len(zone) > limit:
@@ -226,7 +229,7 @@ def _bits(rows: Sequence[Row], nodes: int, among: Bits) -> list[Bits]:
 
 
 def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
-    """Convert per-node bit sets into each partition's holders, leaving moving partitions unchanged."""
+    """Convert each node's bit set of partitions into each partition's nodes, leaving moving partitions unchanged."""
     rows: list[list[int]] = [[] for _ in range(PARTITIONS)]
     for node, bits in enumerate(held):
         while bits:
@@ -240,7 +243,7 @@ def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
 
 
 def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Row], made_for: bytes) -> Layout:
-    """Build the layout that targets `rows`, starting a move for each partition whose holders differ."""
+    """Build the next partition table from each partition's desired nodes, starting a move where they are new."""
     nodes = tuple(member.node_id for member in members)
     if previous is None:
         return Layout(1, nodes, tuple(Place(row, (), 1) for row in rows), made_for)

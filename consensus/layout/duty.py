@@ -49,7 +49,7 @@ class LayoutDuty:
     def plan(
         self, now: float, now_ms: int, state: LedgerState, here: Collection[NodeId], again: list[float]
     ) -> list[Entry]:
-        """Return the layout entries to propose now.
+        """Return the Raft entries to propose now to change which nodes store each partition.
 
         Args:
             now: The monotonic time.
@@ -121,6 +121,6 @@ def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:
 
 
 def _is_urgent(table: Layout, members: Collection[Holder]) -> bool:
-    """Return whether any node in the table is gone or draining."""
+    """Return whether rebalancing cannot wait, because a node in the partition table is gone or draining."""
     staying = {member.node_id for member in members if member.weight}
     return not staying.issuperset(table.nodes)

@@ -69,7 +69,7 @@ class Exchange:
                 _enter(self._crowds[taker.zone], bits)
 
     def run(self) -> None:
-        """Move copies until no node over its share can pass one to a node under its share."""
+        """Reassign partition copies until no node above its target count can pass one to a node below its target."""
         self._directly()
         for _ in range(CHAINS_MAX):
             chain = self._chain()
@@ -82,7 +82,7 @@ class Exchange:
                 self._give(giver, taker, partitions)
 
     def fill(self) -> None:
-        """Assign every copy that is still missing, exceeding node shares or zone limits if necessary.
+        """Assign each partition copy that has no node yet, exceeding nodes' targets or zone limits if necessary.
 
         Such copies remain only when the nodes that should take them are full.
         """
@@ -116,12 +116,15 @@ class Exchange:
                 open_takers.discard(taker)
 
     def _givers(self) -> list[int]:
-        """Return the nodes over their share, virtual ones first, because a missing copy is worse than an imbalance."""
+        """Return the nodes that hold more partitions than their target.
+
+        Placeholder nodes for unassigned copies come first, because a missing copy is worse than an imbalance.
+        """
         found = [node for node, excess in enumerate(self._excess) if excess > 0]
         return sorted(found, key=lambda node: (self._takers[node].zone != NO_ZONE, -self._excess[node], node))
 
     def _chain(self) -> list[tuple[int, int]]:
-        """Return the shortest path of (giver, taker) moves from a node over its share to a node under it."""
+        """Return the shortest chain of (from, to) partition moves from an overloaded node to an underloaded one."""
         givers = self._givers()
         came_from = dict.fromkeys(givers, -1)
         waiting = deque(givers)
@@ -172,7 +175,7 @@ def _first(partitions: Bits) -> Bits:
 
 
 def _links(came_from: dict[int, int], last: int) -> Iterator[tuple[int, int]]:
-    """Yield the (giver, taker) steps of the path that ends at node `last`, in reverse order."""
+    """Yield the (from, to) node pairs of the chain of partition moves that ends at `last`, in reverse order."""
     while came_from[last] != -1:
         yield came_from[last], last
         last = came_from[last]

@@ -64,7 +64,7 @@ def shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: in
 
 
 def exact_shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], total: int) -> tuple[int, ...]:
-    """Return each node's share before rounding, in units of 1/`FINE` of a partition. Args as for `shares`."""
+    """Return how many partitions each node should hold, unrounded, scaled by `FINE`. Args as for `shares`."""
     weights = sum(room.weight for room in rooms) or 1
     zones: dict[str, list[ShareBounds]] = {zone: [] for zone in zone_most}
     for room in rooms:
@@ -86,7 +86,7 @@ def exact_shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], tot
 
 
 def _lowest(held: Callable[[int], int], wanted: int, highest: int) -> int:
-    """Return the lowest level at which `held(level)` reaches `wanted`, or `highest` if there is none."""
+    """Binary-search for the lowest integer at which the rising function `held` reaches `wanted`; else `highest`."""
     low, high = 0, highest
     while low < high:
         middle = (low + high) // 2

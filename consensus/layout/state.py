@@ -61,7 +61,7 @@ class Arrived:
 @LAYOUT.message("layout.abandon")
 @dataclass(frozen=True, slots=True)
 class Abandon:
-    """Cancels moves whose destination is full. The current holders keep the partitions."""
+    """The Raft entry that cancels partition moves to full nodes. The partitions stay where they are."""
 
     moves: Moves
 
@@ -78,7 +78,7 @@ class LayoutSnapshot:
 
 
 def for_layout(change: Change) -> ForPart:
-    """Wrap a layout change in a ledger entry."""
+    """Wrap a change to the storage partitions' placement in an entry for the cluster state's Raft log."""
     return ForPart(PART, LAYOUT.encode(change))
 
 
@@ -100,7 +100,7 @@ class LayoutState:
         return MappingProxyType(self._offers)
 
     def awaited(self, node_id: NodeId) -> Mapping[int, int]:
-        """Return the partitions that a node has yet to report as received, each with the version of its move."""
+        """Return the partitions still moving to a node, each with the layout version at which its move began."""
         if node_id not in self._awaited:  # cached, because each node asks on every change in the mesh
             self._awaited[node_id] = self._find_awaited(node_id)
         return MappingProxyType(self._awaited[node_id])
@@ -197,7 +197,7 @@ class LayoutState:
         self._become(table.finished(ended))
 
     def _become(self, table: Layout) -> None:
-        """Install a table, and keep arrival reports only for the moves that it leaves unchanged."""
+        """Install a partition table, and keep nodes' reports of received partitions only for unchanged moves."""
         before, self.table = self.table, table
         self._awaited.clear()
         if before is None or before is table:

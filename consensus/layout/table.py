@@ -92,7 +92,7 @@ class Layout:
             raise ValueError("a partition lies on a node that the layout does not name")
 
     def holders(self, partition: int) -> tuple[NodeId, ...]:
-        """Return a partition's current holders. A small mesh has fewer than the replication factor until it grows."""
+        """Return the nodes that store a partition now; fewer than the replication factor in a small cluster."""
         return self._named(self.places[partition].holders)
 
     def heirs(self, partition: int) -> tuple[NodeId, ...]:
@@ -113,7 +113,10 @@ class Layout:
         return version >= self.places[partition].since
 
     def is_written(self, partition: int, acknowledged: Collection[NodeId]) -> bool:
-        """Return whether these nodes form a quorum of the partition's holders and, during a move, of its new ones."""
+        """Return whether a write was acknowledged by a majority of the nodes that store the partition.
+
+        While the partition is moving, a majority of its destination nodes is required too.
+        """
         sides = [side for side in (self.holders(partition), self.heirs(partition)) if side]
         return bool(sides) and all(sum(node in acknowledged for node in side) > len(side) // 2 for side in sides)
 

@@ -49,7 +49,7 @@ They apply no entries, and one that claimed a low level could otherwise block ne
 
 
 def has_to_know(member: Member, mesh_level: int) -> bool:
-    """Return whether this member's feature level limits the mesh's."""
+    """Return whether this member must be upgraded before the cluster can enable newer features."""
     return member.trusted or mesh_level < GUESTS_ASIDE
 
 
@@ -207,7 +207,10 @@ def change_member(facts: Facts, entry: ChangeMember, context: Context) -> Result
 
 
 def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result:
-    """Register a node's boot: accept a restart or a declared new log, and refuse a clone or a stale copy."""
+    """Record a node's startup in the cluster state, unless it runs from a cloned or outdated state directory.
+
+    A normal restart is accepted, and so is a node that declares that its Raft log is new.
+    """
     member = facts.members.get(entry.node_id)
     if member is None or member.status is MemberStatus.REMOVED:
         return refused("fenced.removed", "this node is not a member of the mesh (any more)")
@@ -231,9 +234,9 @@ def register_boot(facts: Facts, entry: RegisterBoot, context: Context) -> Result
 
 
 def _not_continued(member: Member, entry: RegisterBoot) -> Result | None:
-    """Return a refusal unless this boot continues from the node's last registered boot.
+    """Return a refusal if a starting node's disk state is a clone, or predates its last start known to the cluster.
 
-    A higher counter proves nothing, because an old copy reaches it if it is started often enough.
+    A higher start counter proves nothing, because an old copy reaches it if it is started often enough.
     """
     known, new = member.boot, entry.boot
     starts = f"start {new.counter}, known is {known.counter}"

@@ -32,7 +32,7 @@ _CRC = struct.Struct("<I")
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """One boot of a node, and the earlier boots that its state directory remembers."""
+    """Identifies one start of a node and the earlier starts recorded on its disk, to detect cloned or old state."""
 
     boot: BootMark
     follows: tuple[BootMark, ...]  # includes the last registered boot, unless this state is stale
@@ -62,17 +62,20 @@ def next_start(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]
 
 
 def boot_counter(disk: Disk) -> int:
-    """Return the counter of the last boot, or 0 if there was none. Raises as `next_start` does."""
+    """Return how many times this node has started, according to its disk. Raises as `next_start` does."""
     return _load(disk)[0] if BOOT_FILE in disk.list() else 0
 
 
 def next_boot(disk: Disk, store_id: bytes, random_bytes: Callable[[int], bytes]) -> BootMark:
-    """Count a new boot as `next_start` does, and return only its `BootMark`."""
+    """Durably count a new start of this node, and return its identity: log store id, start counter and nonce."""
     return next_start(disk, store_id, random_bytes).boot
 
 
 def note_registered(disk: Disk, boot: BootMark, *, place: int = 0) -> None:
-    """Persist that this boot was registered: reset the boot chain to it and accept the directory's fingerprint."""
+    """Record on disk that the cluster has accepted this start of the node, and forget the earlier starts.
+
+    The state directory's fingerprint `place` is saved too, so that only later copies of it count as clones.
+    """
     _save(disk, boot.counter, place, (boot,))
 
 

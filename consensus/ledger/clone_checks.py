@@ -1,4 +1,4 @@
-"""Gives Raft each member's registered boot, so that it can reject a cloned or outdated copy of a node."""
+"""Lets Raft reject a cloned or outdated copy of a node, using each member's last start in the cluster state."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from mesh.names import NodeId
 
 
 def mark_of(node_id: NodeId, boot: BootMark, follows: tuple[BootMark, ...] = ()) -> ReplicaMark:
-    """Return the sender identity for this boot's Raft messages, with the boot chain that peers check for rollback."""
+    """Return the sender identity for a node's Raft messages: its id, log store and current process start.
+
+    It also lists the node's earlier starts, from which peers detect a disk that was rolled back.
+    """
     thread = tuple((mark.counter, mark.nonce) for mark in follows if mark.store_id == boot.store_id)
     return ReplicaMark(node_id, boot.store_id, boot.counter, boot.nonce, thread)
 
 
 def peer_facts(machine: StateMachine) -> PeerFacts:
-    """Return a lookup of each node's registered Raft state and boot in the cluster state."""
+    """Return a lookup of each member's recorded log store and latest start, with which Raft rejects clones."""
     assert isinstance(machine, LedgerState), "only the ledger knows members"
 
     made: dict[NodeId, tuple[Member, PeerFact]] = {}  # cached: looked up after each entry, and rarely changes
@@ -47,7 +50,7 @@ class CloneGuard:
         self.doubted = doubted
 
     def peer_facts(self, machine: StateMachine) -> PeerFacts:
-        """Return the usual `peer_facts` lookup, but with this node unable to vote while it is a suspected copy."""
+        """Return Raft's lookup of members' identities, in which this node cannot vote while it may be a clone."""
         known = peer_facts(machine)
 
         def fact_of(node_id: NodeId) -> PeerFact | None:

@@ -60,7 +60,7 @@ class DutyLoop:
         self._note = note
 
     async def run(self) -> None:
-        """Perform the duties whenever this node leads, until cancelled."""
+        """Run cluster maintenance, such as voter changes, whenever this node is the Raft leader, until cancelled."""
         await while_leading(self._ledger, self._wait, self._lead)
 
     async def _lead(self, term: Term) -> None:
@@ -73,7 +73,7 @@ class DutyLoop:
                 await trio.sleep(RETRY_S)
 
     def _epoch_untold(self) -> tuple[Entry, ...]:
-        """Return an `OpenEpoch` entry if a recovery has begun an epoch that the cluster state does not record yet.
+        """Return the entry that records a forced recovery from quorum loss, if the cluster state still lacks it.
 
         The node that ran the recovery may have stopped before it proposed that entry.
         """

@@ -82,7 +82,7 @@ class GroupFacts:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The entries and the voter change to propose now, and the latest time to plan again."""
+    """The leader's due housekeeping: the Raft entries and voter change to propose, and when to plan again."""
 
     entries: tuple[Entry, ...]
     step: VoterStep | None
@@ -209,7 +209,7 @@ class Duties:
     def _reap(
         self, now: float, state: LedgerState, members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]
     ) -> Iterable[Entry]:
-        """Yield removals of members that were never seen alive within ten minutes, or an hour if hosted.
+        """Yield removals of new members not seen alive within ten minutes, or an hour if at a hosting provider.
 
         This uses monotonic time within this leadership, so that a wall-clock jump cannot remove a new member.
         """
@@ -248,9 +248,9 @@ class Duties:
     def _relearned(
         self, members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation], group: GroupFacts
     ) -> Iterable[Entry]:
-        """Yield entries that make a node that lost its log eligible to vote again.
+        """Yield entries that make a node that lost its Raft log eligible to vote again.
 
-        Its forgotten votes no longer matter once it has left the configuration, or has opened an epoch as sole voter.
+        Its forgotten votes no longer matter once it has left the configuration, or a recovery made it the sole voter.
         """
         for node, member in sorted(members.items()):
             outside = node not in group.voters and node not in group.learners

@@ -140,11 +140,11 @@ class Ledger:
         self._recovery = Recovery(me, group, peers, server, doubt=self._doubt, sources=self._others, wake=wake)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run the Raft host and the ledger's background tasks until cancelled.
+        """Run the I/O loop of all local Raft groups, and the cluster state's background tasks, until cancelled.
 
         Raises:
             DiskError: A durable write failed.
-            FencedError: See `consensus.ledger.boot.fenced_error`.
+            FencedError: This node's state is cloned or diverged; see `consensus.ledger.clone_checks.fenced_error`.
             UpgradeNeeded: The log holds an entry that this version does not know.
         """
         async with trio.open_nursery() as nursery:
@@ -191,7 +191,7 @@ class Ledger:
         return self._group.status()
 
     def raft_status(self) -> RaftStatus:
-        """Return the Raft replica's status. Raises MissingError on an observer, which has none."""
+        """Return this node's Raft status. Raises MissingError if it is neither a voter nor a learner."""
         raft = self._group.status().raft
         if raft is None:
             raise MissingError("this node is not a Raft voter")
@@ -308,11 +308,13 @@ class Ledger:
         return leader
 
     async def survivors(self, *, deadline: float) -> tuple[Survivor, ...]:
-        """Return the log positions of the reachable trusted nodes, best first, in preparation for `recover`."""
+        """Return the Raft log positions of reachable trusted nodes, best first, for a recovery from quorum loss."""
         return await self._recovery.survivors(deadline=deadline)
 
     async def recover(self, number: int, *, deadline: float) -> NodeId:
-        """Recover from quorum loss: the best survivor opens the next epoch. Only an operator may trigger this.
+        """Recover from quorum loss: the node with the best log starts a new epoch (generation) as sole voter.
+
+        Only an operator may trigger this.
 
         Args:
             number: The epoch number after the survivors'. A higher one is used if it was already reserved.
@@ -337,7 +339,7 @@ class Ledger:
         return best
 
     def catch_up(self) -> None:
-        """Pull from a peer now, because this node may be behind, for example when an unknown node connects.
+        """Fetch Raft entries from a peer now, because this node may be behind, as when an unknown node connects.
 
         A replica that hears its leader ignores this. It would keep polling until the leader changed, so any outsider
         could keep all voters busy indefinitely.
@@ -347,7 +349,7 @@ class Ledger:
             self.host.wake()
 
     async def keep_up_with(self, epoch: int, index: int, *, deadline: float) -> None:
-        """Wait until this node has caught up to entry `index` of `epoch`.
+        """Wait until this node has applied Raft entry `index` of `epoch` (which rises at each forced recovery).
 
         Raises:
             DeadlineError: The deadline passed first.
@@ -368,7 +370,7 @@ class Ledger:
         return self._group.epoch
 
     def lacking(self) -> str:
-        """Return why this node is still waiting for a state file; "" if none is missing."""
+        """Return why a state machine's SQLite file is not yet downloaded from a peer; "" if none is missing."""
         return "" if self.state.is_complete else self._copies.why or "the download is in progress"
 
     def end_with(self, error: FreecloudError) -> None:
@@ -376,7 +378,7 @@ class Ledger:
         self.host.end_with(error)
 
     def _resume(self) -> None:
-        """Resume the group after all missing state files have been fetched."""
+        """Resume applying Raft entries after all missing state machine files were downloaded from peers."""
         self.state.note_fetched()
         self._seen_applied = -1  # makes waiting tasks check again
         self._group.resume(trio.current_time())
@@ -436,7 +438,7 @@ class Ledger:
         return self._others() if self._group.asks_in_vain else self._sources()
 
     def _sources(self) -> Sequence[NodeId]:
-        """Return the linked trusted peers, or all trusted peers if none is linked."""
+        """Return the trusted peers to send requests to: the connected ones, or all if none is connected."""
         others = self._others()
         linked = self._peers.linked()
         return [node_id for node_id in others if node_id in linked] or others

@@ -45,11 +45,11 @@ class AlertRecord:
 
     @property
     def key(self) -> tuple[str, str]:
-        """At most one alert with this key is open."""
+        """The alert's code and subject, which identify the problem. At most one alert per key is open."""
         return self.code, self.subject
 
     def merged(self, other: AlertRecord) -> AlertRecord:
-        """Add the resolution and the deliveries that another record of this alert knows."""
+        """Return this alert with the resolution time and notification progress of another record of it merged in."""
         latest = {each[0]: each for each in sorted((*self.progress, *other.progress))}
         progress = tuple(latest.values())[:DESTINATIONS_MAX]
         return replace(self, resolved_ms=self.resolved_ms or other.resolved_ms, progress=progress)
@@ -58,13 +58,13 @@ class AlertRecord:
 @ALERTS.message("alerts.records")
 @dataclass(frozen=True, slots=True)
 class AlertRecords:
-    """An entry with one record, or a snapshot with all."""
+    """A list of alert records: one when used as a Raft entry, and all of them when used as a snapshot."""
 
     records: tuple[AlertRecord, ...]
 
 
 def for_alerts(record: AlertRecord) -> ForPart:
-    """Wrap a record in an entry."""
+    """Wrap a new or updated alert in an entry for the cluster state's Raft log."""
     return ForPart(PART, ALERTS.encode(AlertRecords((record,))))
 
 

@@ -23,7 +23,10 @@ AUTOSCALE = Codec(Limits(total_bytes_max=1 << 26))
 @AUTOSCALE.message("autoscale.set")
 @dataclass(frozen=True, slots=True)
 class Autoscale:
-    """Set an app's number of replicas, unless its release or number has changed. Any trusted node may propose it."""
+    """The Raft entry that sets an app's replica count, unless its release or count changed since the decision.
+
+    Any trusted node may propose it.
+    """
 
     app: str
     expected_release: int
@@ -47,7 +50,7 @@ class AutoscaleSnapshot:
 
 
 def for_autoscale(change: Autoscale) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap an autoscaling decision in an entry for the cluster state's Raft log."""
     return ForPart(PART, AUTOSCALE.encode(change))
 
 
@@ -62,7 +65,7 @@ class AutoscaleState:
         self.on_event: Callable[[Context, str, str], None] = lambda context, kind, text: None
 
     def changes(self, app: str) -> tuple[ScaleChange, ...]:
-        """Return the latest changes of an app, oldest first."""
+        """Return the autoscaler's latest changes to an app's replica count, oldest first."""
         return self._changes.get(app, ())
 
     def remove_app(self, app: str) -> None:

@@ -40,7 +40,7 @@ class Domain:
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """The settings of one node that concern the whole mesh."""
+    """One node's domain suffix, ingress address, HTTPS port and ACME settings, shared with the whole cluster."""
 
     suffix: str = ""
     ingress: str = ""  # HOST:PORT
@@ -59,7 +59,7 @@ class NodeRecord:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """The attempts to get a certificate for one name since the last one was issued."""
+    """The retry and challenge state of the ACME attempts to get the next TLS certificate for one domain name."""
 
     name: str
     index: int  # of the entry that began the latest attempt
@@ -91,7 +91,10 @@ class DropDomain:
 @DOMAINS.message("domains.set-node")
 @dataclass(frozen=True, slots=True)
 class SetNode:
-    """Replace a node's settings. Failed certificate orders are retried immediately, in case this fixes them."""
+    """The Raft entry that replaces a node's domain and HTTPS settings.
+
+    Failed certificate orders are retried immediately, in case this fixes them.
+    """
 
     node_id: NodeId
     settings: NodeSettings
@@ -100,7 +103,10 @@ class SetNode:
 @DOMAINS.message("domains.begin-attempt")
 @dataclass(frozen=True, slots=True)
 class BeginAttempt:
-    """Reserve an attempt before the certificate authority is contacted. The entry's index identifies the attempt."""
+    """The Raft entry that reserves an attempt to get a TLS certificate, before the authority is contacted.
+
+    The entry's index identifies the attempt.
+    """
 
     name: str
     after: int  # the previous attempt, or 0; refused if another one has begun since
@@ -153,7 +159,7 @@ class DomainsSnapshot:
 
 
 def for_domains(change: Change) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change to domains, HTTPS settings or certificate orders in an entry for the cluster state's Raft log."""
     return ForPart(PART, DOMAINS.encode(change))
 
 

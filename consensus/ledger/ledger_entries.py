@@ -52,7 +52,7 @@ class OpenSession:
 @LEDGER.message("ledger.create-mesh")
 @dataclass(frozen=True, slots=True)
 class CreateMesh:
-    """Always the first entry: the mesh, its first member and the first generation of each mesh key."""
+    """The Raft entry that creates the cluster, with its first member and encryption keys. It is always the first."""
 
     mesh: MeshRecord
     founder: Member
@@ -114,7 +114,10 @@ class ChangeMember:
 @LEDGER.message("ledger.register-boot", version=2, upgrades={1: lambda fields: [*fields, [], False]})
 @dataclass(frozen=True, slots=True)
 class RegisterBoot:
-    """Registers a node's boot. Stale or cloned state is refused as `fenced.old`, `fenced.store` or `fenced.clone`."""
+    """The Raft entry that records a node's startup, so that stale or cloned copies of its disk are detected.
+
+    Those are refused as `fenced.old`, `fenced.store` or `fenced.clone`.
+    """
 
     node_id: NodeId
     boot: BootMark
@@ -157,7 +160,7 @@ class MarkBack:
 @LEDGER.message("ledger.rotate-key")
 @dataclass(frozen=True, slots=True)
 class RotateKey:
-    """A new generation of a mesh key; must be exactly one above the last."""
+    """The Raft entry that adds a cluster encryption key's next generation, numbered exactly one above the last."""
 
     key: KeyGeneration
 
@@ -178,7 +181,7 @@ class RaiseFeatureLevel:
 @LEDGER.message("ledger.open-epoch")
 @dataclass(frozen=True, slots=True)
 class OpenEpoch:
-    """Records the new epoch after `freecloud recover`."""
+    """The Raft entry that records the cluster's new epoch (generation) after a forced recovery from quorum loss."""
 
     epoch: int
     reason: str
@@ -190,7 +193,7 @@ class OpenEpoch:
 @LEDGER.message("ledger.put-release")
 @dataclass(frozen=True, slots=True)
 class PutRelease:
-    """A deploy: the release becomes the app's current one. Its number must be the next one of the app."""
+    """The Raft entry for a deploy: it makes a new release the app's current one. Release numbers are consecutive."""
 
     release: Release
     replicas: int
@@ -212,7 +215,10 @@ class SetApp:
 @LEDGER.message("ledger.scale-app")
 @dataclass(frozen=True, slots=True)
 class ScaleApp:
-    """Sets an app's desired replica count. It is separate from `SetApp`, so that no leader's plan can undo it."""
+    """The Raft entry that sets an app's desired replica count.
+
+    It is separate from `SetApp`, so that a leader's concurrent rollout decision cannot overwrite the count.
+    """
 
     app: str
     replicas: int
@@ -243,7 +249,7 @@ class Assign:
 @LEDGER.message("ledger.unassign")
 @dataclass(frozen=True, slots=True)
 class Unassign:
-    """Removes an app replica; refused as `conflict` unless `index` is that of its assignment."""
+    """The Raft entry that removes an app replica; a conflict unless `index` is the log index that assigned it."""
 
     replica_id: str
     index: int
@@ -389,7 +395,7 @@ def encode_result(result: Result) -> bytes:
 
 @lru_cache(RESULTS_MAX)
 def _encode_done(detail: str) -> bytes:
-    """Encode a `Done` result; cached, because nearly all have one of a few details."""
+    """Encode a successful Raft entry's result; cached, because nearly all have one of a few detail strings."""
     return LEDGER.encode(Done(detail))
 
 

@@ -83,7 +83,7 @@ class Facts:
 
     @property
     def founded(self) -> MeshRecord:
-        """The mesh's record, which exists for every entry after `CreateMesh`."""
+        """The cluster's own record, with its id and feature level. It exists once the first entry is applied."""
         assert self.mesh is not None
         return self.mesh
 
@@ -128,7 +128,10 @@ class PartSnapshot:
 @SNAPSHOT.message("ledger.snapshot-with-parts")
 @dataclass(frozen=True, slots=True)
 class SnapshotWithParts:
-    """A snapshot that includes sub-state-machines. While all are empty, `Snapshot` is used, for older versions."""
+    """A Raft snapshot of the cluster state's core tables and its sub-state-machines, such as the storage layout.
+
+    While all sub-state-machines are empty, the plain `Snapshot` is written instead, which older versions can read.
+    """
 
     ledger: Snapshot
     parts: tuple[PartSnapshot, ...]  # by name

@@ -32,7 +32,10 @@ HOSTED = Codec(Limits(total_bytes_max=1 << 26))
 @HOSTED.message("hosted.admit")
 @dataclass(frozen=True, slots=True)
 class AdmitHosted:
-    """Admit a member whose key the proposer made. The result's detail is the name that it gets."""
+    """The Raft entry that adds a node at a hosting provider as an untrusted member, and returns its name.
+
+    The proposer generated the node's key, because such a node never joins by itself.
+    """
 
     member: Member
     hosted: HostedNode
@@ -41,7 +44,7 @@ class AdmitHosted:
 @HOSTED.message("hosted.set-listed")
 @dataclass(frozen=True, slots=True)
 class SetListed:
-    """Record the trusted members that a hosted node reports it was started with."""
+    """The Raft entry that records which trusted members a node at a hosting provider accepts when it starts."""
 
     node_id: NodeId
     listed: tuple[NodeId, ...]
@@ -54,7 +57,7 @@ class HostedSnapshot:
 
 
 def for_hosted(change: AdmitHosted | SetListed) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change about a node at a hosting provider in an entry for the cluster state's Raft log."""
     return ForPart(PART, HOSTED.encode(change))
 
 
@@ -85,11 +88,11 @@ class HostedState:
         return refused("unreadable", f"{type(change).__name__} is not an entry about hosted nodes")
 
     def forget(self, node_id: NodeId) -> None:
-        """Drop the record of a member that was removed."""
+        """Drop the hosting details, such as provider and URL, of a node that was removed from the cluster."""
         self._nodes.pop(node_id, None)
 
     def refusal(self, member: Member, hosted: HostedNode, context: Context) -> Result | None:
-        """Return the reason why this member cannot be admitted, if there is one."""
+        """Return why this node at a hosting provider cannot be added to the cluster, or None if it can."""
         facts = self._facts()
         if facts.founded.feature_level < HOSTED_LEVEL:
             return refused("upgrade-needed", "this mesh cannot have hosted nodes yet", hint="upgrade all nodes")
@@ -105,7 +108,7 @@ class HostedState:
         return None
 
     def admit(self, member: Member, hosted: HostedNode, context: Context) -> Result:
-        """Admit a member for which `refusal` returned None."""
+        """Add a node at a hosting provider as an untrusted member. The caller must have checked `refusal` first."""
         facts = self._facts()
         name = free_name(facts, member.name, member.node_id)
         facts.members[member.node_id] = replace(

@@ -1,4 +1,4 @@
-"""One-off runs (release commands and cron jobs) and restarts of apps: a part of the ledger.
+"""The cluster state for app restarts and one-off runs: cron jobs, and release commands, which precede a rollout.
 
 A run takes three entries. The leader proposes `PlaceRun`, which is accepted once for a release or a cron slot. The
 chosen node prepares the release and proposes `ClaimRun`, which is accepted for one token; the node starts the command
@@ -57,7 +57,7 @@ ACTIVE = (RunState.PENDING, RunState.RUNNING)
 
 @dataclass(frozen=True, slots=True)
 class RunRecord:
-    """One run of a release command or of a cron job. Times are the leader's wall clock."""
+    """One execution of an app's cron job or release (pre-rollout) command. Times are the leader's wall clock."""
 
     app: str
     number: int  # unique in the mesh
@@ -78,7 +78,7 @@ class RunRecord:
 
     @property
     def run_id(self) -> str:
-        """The name of the run and of its log. It cannot be a replica's id, because app names contain no dot."""
+        """The name of this job execution and its log, APP.JOB.NUMBER. It never matches a replica id (no dots)."""
         return f"{self.app}.{self.job or 'release'}.{self.number}"
 
     @property
@@ -94,7 +94,10 @@ class RunRecord:
 
 @dataclass(frozen=True, slots=True)
 class AppRuns:
-    """The runs of one app name, and what keeps them from being repeated after they leave the history."""
+    """One app's history of cron jobs and release (pre-rollout) commands.
+
+    It also records which scheduled times and releases were handled, so that pruned runs are not repeated.
+    """
 
     app: str
     runs: tuple[RunRecord, ...] = ()  # oldest first
@@ -104,15 +107,18 @@ class AppRuns:
     restart_index: int = 0  # replicas assigned before this entry are replaced
 
     def release_runs(self, release: int) -> list[RunRecord]:
-        """Return the runs of this release's release command, oldest first. Only the last one can have started."""
+        """Return the attempts to run a release's pre-rollout command, oldest first. Only the last can have started."""
         return [run for run in self.runs if not run.job and run.release == release and not run.orphaned]
 
     def release_run(self, release: int) -> RunRecord | None:
-        """Return the latest run of this release's release command."""
+        """Return the latest attempt to run the command that precedes this app release's rollout, or None."""
         return next(reversed(self.release_runs(release)), None)
 
     def retryable(self, release: int) -> RunRecord | None:
-        """Return the release command's only run if it failed without being claimed, so that another node may try."""
+        """Return the sole attempt at a release's pre-rollout command if it failed before the command could start.
+
+        Another node may then try.
+        """
         runs = self.release_runs(release)
         return runs[0] if len(runs) == 1 and runs[0].state is RunState.FAILED and not runs[0].token else None
 
@@ -121,7 +127,7 @@ class AppRuns:
         return next((run for run in self.runs if run.job == job and run.is_active), None)
 
     def is_used(self, job: str, slot_ms: int) -> bool:
-        """Return whether this slot, or a later one, was run or skipped."""
+        """Return whether a cron job was already run or skipped for this scheduled time, or for a later one."""
         return any(slot_ms <= used < slot_ms + CLOCK_ERROR_MS for used in dict(self.slots).get(job, ()))
 
 
@@ -131,7 +137,7 @@ NO_RUNS = AppRuns("")
 @RUNS.message("runs.place")
 @dataclass(frozen=True, slots=True)
 class PlaceRun:
-    """Give a release command or a cron slot to a node, or skip the slot."""
+    """The Raft entry that assigns a pre-rollout command or a due cron job to a node, or skips that cron run."""
 
     app: str
     release: int
@@ -146,7 +152,10 @@ class PlaceRun:
 @RUNS.message("runs.claim")
 @dataclass(frozen=True, slots=True)
 class ClaimRun:
-    """Ask to start the command. The token exists only in the memory of the asking daemon, which may repeat it."""
+    """The Raft entry that a node commits before it starts a cron job or release command, so it runs at most once.
+
+    Only one `token` is accepted. It exists only in the memory of the claiming daemon, which may repeat the claim.
+    """
 
     app: str
     number: int
@@ -156,7 +165,7 @@ class ClaimRun:
 @RUNS.message("runs.end")
 @dataclass(frozen=True, slots=True)
 class EndRun:
-    """Record the result of an unfinished run."""
+    """The Raft entry that ends a run of a cron job or release command, and records its result."""
 
     app: str
     number: int
@@ -169,7 +178,7 @@ class EndRun:
 @RUNS.message("runs.restart")
 @dataclass(frozen=True, slots=True)
 class RestartApp:
-    """Replace every replica that the app has now."""
+    """The Raft entry that restarts an app, by having all its current replicas replaced."""
 
     app: str
 
@@ -199,12 +208,12 @@ RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | RestoreRelease
 
 
 def for_runs(change: RunChange) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change about cron jobs, release commands or app restarts in an entry for the cluster state's Raft log."""
     return ForPart(PART, RUNS.encode(change))
 
 
 def run_change(entry: object) -> RunChange | None:
-    """Unwrap an entry that `for_runs` made; return None for any other."""
+    """Decode a Raft entry about cron jobs, release commands or app restarts; return None for any other entry."""
     if not isinstance(entry, ForPart) or entry.part != PART:
         return None
     change: RunChange = RUNS.decode(entry.payload)
@@ -257,7 +266,10 @@ class Runs:
         return refused("unreadable", f"a {type(change).__name__} is not an entry")
 
     def remove_app(self, app: str) -> None:
-        """Forget a removed app, except its unfinished runs and used cron slots, which a recreated app must respect."""
+        """Forget a removed app's job history, except unfinished runs and the cron times already handled.
+
+        An app recreated under the same name must not overlap or repeat those.
+        """
         known = self._apps.get(app)
         if known is None:
             return
@@ -306,7 +318,7 @@ class Runs:
         return done(run.run_id)
 
     def _conflict(self, entry: PlaceRun, known: AppRuns, context: Context) -> str:
-        """Return why the run cannot be placed, or an empty string."""
+        """Return why a cron job or release command cannot be assigned to the chosen node; "" if it can."""
         facts = self._facts()
         release = facts.releases.get((entry.app, entry.release))
         if release is None or release.created_ms != entry.release_created_ms:
@@ -363,7 +375,7 @@ class Runs:
         return done()
 
     def _release(self, run: RunRecord) -> None:
-        """Let the release roll out, with the number of replicas that its manifest names."""
+        """Let an app release roll out, with its manifest's replica count, after its pre-rollout command succeeded."""
         facts, known = self._facts(), self.of(run.app)
         kept = (number for number in known.released if (run.app, number) in facts.releases)
         self._store(replace(known, released=(*kept, run.release)))
@@ -397,7 +409,10 @@ class Runs:
 
 
 def _trimmed(runs: Iterable[RunRecord]) -> tuple[RunRecord, ...]:
-    """Drop the oldest finished runs. Skipped slots are counted apart, so that they do not push out results."""
+    """Return an app's job history without its oldest finished runs.
+
+    Skipped cron runs are counted separately, so that they do not push out real results.
+    """
     kept: list[RunRecord] = []
     counts: Counter[tuple[str, bool]] = Counter()
     for run in reversed(tuple(runs)):

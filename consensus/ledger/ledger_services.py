@@ -1,8 +1,8 @@
-"""The cluster state for the services that `nodes add` creates at hosting providers.
+"""The cluster state for services: the containers that `freecloud nodes add` creates at providers to run nodes.
 
-A record is written before its service is created and dropped after the service is deleted, so it outlives the member.
-The member is admitted once the provider has returned its URL. Each attempt at creating the service has a new key,
-because the private key exists only in the service's variables.
+A record is written before its service is created and dropped after the service is deleted, so it outlives the node's
+membership. The node is admitted once the provider has returned its URL. Each attempt at creating the service has a new
+node key, because the private key exists only in the service's environment variables.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ SERVICES = Codec(Limits(total_bytes_max=2 * SERVICES_MAX * ENTRY_BYTES_MAX))
 
 @dataclass(frozen=True, slots=True)
 class NodeSource:
-    """The code that a service runs: an image, or a repository and a branch or commit."""
+    """The code that a hosting provider runs for a node: a container image, or a repository and a branch or commit."""
 
     image: str = ""
     repo: str = ""
@@ -73,7 +73,10 @@ class ServiceRecord:
 @SERVICES.message("services.reserve")
 @dataclass(frozen=True, slots=True)
 class ReserveService:
-    """Record an attempt at creating a service. The record's revision is the one to replace, or 0 for a new service."""
+    """The Raft entry that records an attempt to create a node's service (container) at a hosting provider.
+
+    `record.revision` must match the stored record's, or be 0 for a new service.
+    """
 
     record: ServiceRecord
 
@@ -81,7 +84,10 @@ class ReserveService:
 @SERVICES.message("services.admit")
 @dataclass(frozen=True, slots=True)
 class AdmitService:
-    """Admit the member of a service's newest attempt. The result's detail is the name that it gets."""
+    """The Raft entry that adds a node to the cluster once its hosting provider has created its container.
+
+    Only the node key of the newest creation attempt is accepted. The result is the node's name.
+    """
 
     service_name: str
     member: Member
@@ -91,7 +97,10 @@ class AdmitService:
 @SERVICES.message("services.begin-delete")
 @dataclass(frozen=True, slots=True)
 class BeginDelete:
-    """Note that a service without a member is about to be deleted. This voids an unfinished attempt."""
+    """The Raft entry that marks a node's service (container) at a hosting provider as about to be deleted.
+
+    The node must not be a cluster member. An unfinished attempt to create the service is voided.
+    """
 
     service_name: str
 
@@ -99,7 +108,7 @@ class BeginDelete:
 @SERVICES.message("services.forget")
 @dataclass(frozen=True, slots=True)
 class ForgetService:
-    """Drop a record after `BeginDelete`, unless a new attempt has replaced it."""
+    """The Raft entry that drops the record of a service deleted at a hosting provider, unless it is being recreated."""
 
     service_name: str
 
@@ -121,7 +130,7 @@ ServiceChange = ReserveService | AdmitService | BeginDelete | ForgetService | Re
 
 
 def for_services(change: ServiceChange) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change about a node's service at a hosting provider in an entry for the cluster state's Raft log."""
     return ForPart(PART, SERVICES.encode(change))
 
 
@@ -219,7 +228,7 @@ class ServicesState:
         return done()
 
     def _in_use(self, record: ServiceRecord, context: Context) -> Result | None:
-        """Refuse to change a service that has a member, or that another node is working on."""
+        """Return a refusal if a provider's container runs a member, or another node is creating or deleting it."""
         facts = self._facts()
         if facts.active(record.node_id):
             return _changed(record)

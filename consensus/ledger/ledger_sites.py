@@ -53,7 +53,10 @@ class SiteRecord:
 @SITES.message("sites.put")
 @dataclass(frozen=True, slots=True)
 class PutSite:
-    """Store a record, if the current one has the name `previous` ("" if there is none). A URL marks a deploy."""
+    """The Raft entry that records an app's static site at a hosting provider; with a URL, as deployed.
+
+    It is a compare-and-set: the site recorded so far must have the name `previous` ("" if there is none).
+    """
 
     site: SiteRecord
     previous: str
@@ -62,7 +65,7 @@ class PutSite:
 @SITES.message("sites.remove")
 @dataclass(frozen=True, slots=True)
 class RemoveSite:
-    """Drop a record, unless another site has taken its place."""
+    """The Raft entry that forgets an app's static site at a hosting provider, unless another site has replaced it."""
 
     app: str
     provider: str
@@ -76,12 +79,12 @@ class SitesSnapshot:
 
 
 def for_sites(change: PutSite | RemoveSite) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change about a published static site in an entry for the cluster state's Raft log."""
     return ForPart(PART, SITES.encode(change))
 
 
 def invalid_field(site: SiteRecord) -> str:
-    """Return the name of a field that cannot be stored, or ""."""
+    """Return the name of the first malformed field in a static site's record, or "" if all are valid."""
     return next((key for key, pattern in _PATTERNS.items() if not re.fullmatch(pattern, getattr(site, key))), "")
 
 

@@ -1,4 +1,4 @@
-"""The cluster state for hosted nodes that sleep: which are asleep, and how long each was awake this month.
+"""The cluster state for nodes that their hosting provider stops when idle: which sleep, and their monthly uptime.
 
 A provider stops a container some time after its last inbound byte. Each entry therefore counts the node as awake from
 the entry's time until `PROVIDER_IDLE_MS` later, and overlapping periods count once.
@@ -48,7 +48,7 @@ class Phase(Enum):
 
 @dataclass(frozen=True, slots=True)
 class LastReport:
-    """The facts that a node reported just before it fell asleep."""
+    """An idle node's capacity, healthy app replicas and workload digest, from before its provider suspended it."""
 
     orders: bytes = b""  # the digest of its orders
     capacity: bytes = b""  # its encoded report without replicas; opaque here
@@ -68,12 +68,15 @@ class SleepRecord:
     counted_ms: int = 0  # the time of the last entry that was counted
 
     def awake_ms_in_month(self, now_ms: int) -> int:
-        """Return the awake time in the UTC month of `now_ms`, including the provider's wait after the last entry."""
+        """Return how long the node's container has run in the UTC month of `now_ms`.
+
+        This includes the idle timeout for which its hosting provider keeps it running after the last recorded traffic.
+        """
         start = month_start_ms(now_ms)
         return self.awake_ms if self.counted_ms >= start else max(0, self.counted_ms + PROVIDER_IDLE_MS - start)
 
     def counted(self, now_ms: int) -> SleepRecord:
-        """Return the record after traffic to the node at this time."""
+        """Return this record with the node's monthly awake time extended for traffic that reached it at `now_ms`."""
         if now_ms <= self.counted_ms:
             return self
         added = min(PROVIDER_IDLE_MS, now_ms - self.counted_ms) if self.counted_ms else PROVIDER_IDLE_MS
@@ -99,7 +102,10 @@ class FallAsleep:
 @SLEEP.message("sleep.start-waking")
 @dataclass(frozen=True, slots=True)
 class StartWaking:
-    """Make every trusted node dial the node. It does nothing if they do already."""
+    """The Raft entry that wakes a node suspended by its hosting provider, by making all trusted nodes dial it.
+
+    It does nothing if the node is already waking or awake.
+    """
 
     node_id: NodeId
     reason: str
@@ -108,7 +114,10 @@ class StartWaking:
 @SLEEP.message("sleep.mark-awake")
 @dataclass(frozen=True, slots=True)
 class MarkAwake:
-    """Record that the node has a link. It is repeated while the node stays awake, to count its hours."""
+    """The Raft entry that records that a node which its hosting provider suspends when idle is connected.
+
+    It is repeated while the node stays awake, to count its running hours.
+    """
 
     node_id: NodeId
 
@@ -130,12 +139,12 @@ SleepChange = FallAsleep | StartWaking | MarkAwake | FailWake
 
 
 def for_sleep(change: SleepChange) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a node's change between asleep and awake in an entry for the cluster state's Raft log."""
     return ForPart(PART, SLEEP.encode(change))
 
 
 def record_after(record: SleepRecord, change: SleepChange, index: int, now_ms: int) -> SleepRecord:
-    """Apply a change to one node's record."""
+    """Return a node's sleep state and monthly awake time after an event such as falling asleep or waking."""
     began = replace(record, since_ms=now_ms, index=index)
     match change:
         case FallAsleep(after=after, last=last) if record.phase is Phase.AWAKE and after == record.index:
@@ -152,7 +161,10 @@ def record_after(record: SleepRecord, change: SleepChange, index: int, now_ms: i
 
 
 class SleepState:
-    """The sub-state-machine for hosted nodes' sleep phases and awake hours; see `consensus.fsm.parts.Part`."""
+    """The sub-state-machine that tracks which nodes their hosting providers have suspended, and their awake hours.
+
+    See `consensus.fsm.parts.Part`.
+    """
 
     name = PART
 
@@ -166,7 +178,7 @@ class SleepState:
 
     @property
     def nodes(self) -> dict[NodeId, SleepRecord]:
-        """The members that may sleep."""
+        """The sleep state of each member that its hosting provider suspends when idle."""
         mesh = self._facts().mesh
         if mesh is None or mesh.feature_level < SLEEP_LEVEL:
             return {}
@@ -174,7 +186,7 @@ class SleepState:
 
     @property
     def asleep(self) -> dict[NodeId, int]:
-        """The members that are asleep or failed to wake, and so are not dialled, each with its `since_ms`."""
+        """The members that their provider suspended or that failed to wake, and since when. They are not dialled."""
         resting = (Phase.ASLEEP, Phase.FAILED)
         return {node_id: record.since_ms for node_id, record in self.nodes.items() if record.phase in resting}
 

@@ -142,7 +142,7 @@ class LedgerState:
         self._read.update(proposals)
 
     def batch(self) -> AbstractContextManager[None]:
-        """Return a context whose entries share one transaction in each state file that they touch."""
+        """Return a context in which applied Raft entries share one transaction per SQLite file that they change."""
         return self._batch
 
     def apply(self, index: int, term: int, payload: bytes) -> bytes:
@@ -183,7 +183,7 @@ class LedgerState:
             self._look_ahead()
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return the node boots that these unapplied entries would register if committed. Raises as `apply`."""
+        """Return the node startups that these unapplied Raft entries would record if committed. Raises as `apply`."""
         trial = Facts(self._facts.limits)
         trial.members.update(self.members)
         starts = {}
@@ -200,16 +200,19 @@ class LedgerState:
 
     @property
     def is_complete(self) -> bool:
-        """Whether no state file is missing, so that the next entry can be applied."""
+        """Whether no sub-state-machine awaits a peer's copy of its SQLite file, so that entries can be applied."""
         return all(part.wanted is None for part in self.stored_parts.values())
 
     @property
     def has_files(self) -> bool:
-        """Whether any state file holds data, which a snapshot's recipient must fetch separately."""
+        """Whether any sub-state-machine has data in a SQLite file, which a snapshot's recipient must also fetch."""
         return any(part.applied or part.wanted for part in self.stored_parts.values())
 
     def go_without(self, term: int) -> None:
-        """Give up on missing state files and continue from `term` with the local data; see `StoredPart.go_without`."""
+        """Accept data loss in a forced recovery: stop waiting for peers' copies of missing SQLite files.
+
+        Applying continues from Raft term `term` with the local data; see `StoredPart.go_without`.
+        """
         for part in self.stored_parts.values():
             if part.wanted is not None:
                 part.go_without(term)
@@ -224,7 +227,7 @@ class LedgerState:
 
     @property
     def wants_care(self) -> bool:
-        """Whether any state file must be fetched or checkpointed."""
+        """Whether any sub-state-machine's SQLite file must be fetched from a peer or needs a WAL checkpoint."""
         for part in self.stored_parts.values():  # noqa: SIM110 (asked after each change)
             if part.wanted is not None or part.is_grown:
                 return True
@@ -232,11 +235,14 @@ class LedgerState:
 
     @property
     def is_whole(self) -> bool:
-        """Whether every state file matches the applied index, being neither ahead nor missing."""
+        """Whether each sub-state-machine's SQLite file is at the applied Raft index, neither ahead nor missing."""
         return not self._ahead
 
     def note_fetched(self) -> None:
-        """Update `is_whole` after missing files arrived, because an idle mesh applies no entry that would."""
+        """Recheck whether the SQLite files match the applied Raft index, after missing ones were downloaded.
+
+        Applying an entry also rechecks this, but an idle cluster applies none.
+        """
         self._look_ahead()
 
     def _look_ahead(self) -> None:

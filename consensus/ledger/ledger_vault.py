@@ -33,7 +33,7 @@ VAULT = Codec(Limits(total_bytes_max=1 << 21))
 
 @dataclass(frozen=True, slots=True)
 class VaultEntry:
-    """One entry, with a copy of the metadata that is authenticated inside `encrypted`."""
+    """One encrypted credential in the vault, with a readable copy of the metadata that its ciphertext authenticates."""
 
     name: str
     revision: int
@@ -59,7 +59,10 @@ class ReplaceVault:
 @VAULT.message("vault.put")
 @dataclass(frozen=True, slots=True)
 class PutEntry:
-    """Store an entry if the vault has this header and the entry has the revision `expected`, or 0 if it is new."""
+    """The Raft entry that stores a credential in the vault, as a compare-and-set.
+
+    The vault must still have `header`, and the stored credential the revision `expected` (0 if it is new).
+    """
 
     header: bytes
     expected: int
@@ -76,7 +79,10 @@ class DeleteEntry:
 @VAULT.message("vault.restore")
 @dataclass(frozen=True, slots=True)
 class RestoreVault:
-    """Create the vault from a backup. The entries keep their signed revisions and keepers, who are not members here."""
+    """The Raft entry that creates the credential vault from a backup of another cluster.
+
+    Credentials keep their signed revisions and lists of nodes with access; none of those may be a trusted member here.
+    """
 
     retired: int  # the highest revision of a deleted entry
     header: bytes
@@ -93,7 +99,7 @@ class VaultSnapshot:
 
 
 def for_vault(change: ReplaceVault | PutEntry | DeleteEntry | RestoreVault) -> ForPart:
-    """Wrap a change in a ledger entry."""
+    """Wrap a change to the credential vault in an entry for the cluster state's Raft log."""
     return ForPart(PART, VAULT.encode(change))
 
 
@@ -115,7 +121,7 @@ class VaultState:
 
     @property
     def first_revision(self) -> int:
-        """Return the revision that a new entry gets."""
+        """The revision number for a new credential: above that of every deleted one, to prevent replays."""
         return self._retired + 1
 
     def keepers_of(self, entry: VaultEntry) -> tuple[NodeId, ...]:

@@ -112,7 +112,7 @@ class ApiToken:
 
 @dataclass(frozen=True, slots=True)
 class SecretRecord:
-    """An app secret: ciphertext under the mesh's data key of that generation."""
+    """An app secret, encrypted with the cluster's data key. `generation` is the version of that key."""
 
     name: str
     generation: int
@@ -159,7 +159,7 @@ class App:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """One replica of one release on one node. `index` is the fencing token for actions on that replica."""
+    """The placement of one app replica on a node. Its Raft `index` is the fencing token for actions on the replica."""
 
     replica_id: str  # "web-7"
     app: str
@@ -181,7 +181,7 @@ class Out:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """Records that a node's Raft log was reset. A clone of the node may still be running its earlier assignments."""
+    """Records that a node's Raft log was reset. A clone of the node may still run the app replicas assigned earlier."""
 
     node_id: NodeId
     index: int  # of the entry that registered the new log
@@ -200,7 +200,7 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class MeshRecord:
-    """The mesh's id, recovery epoch and feature level."""
+    """The cluster's id, its epoch (changed by each forced recovery), and the level of features enabled on it."""
 
     mesh_id: MeshId
     epoch: int  # changed only by `freecloud recover`

@@ -34,9 +34,10 @@ class PositionRequest:
 @LEDGER.message("recover.position", version=2, upgrades={1: lambda fields: [*fields, True]})
 @dataclass(frozen=True, slots=True)
 class Survivor:
-    """A reachable member's log position. The best log has the latest term, then the highest index.
+    """A reachable member's Raft log position, used to choose the node to recover from after quorum loss.
 
-    A node that still lacks a state file ranks last: no peer has that data, or it would have fetched it.
+    The best log has the latest term, then the highest index. A node that still lacks a state machine's SQLite file
+    ranks last: no peer has that data, or it would have fetched it.
     """
 
     node_id: NodeId
@@ -54,7 +55,7 @@ class Survivor:
 @LEDGER.message("recover.announcement")
 @dataclass(frozen=True, slots=True)
 class Announcement:
-    """Asks a survivor to durably reserve an epoch number for a recovery."""
+    """Asks a node to durably reserve the number (epoch) of a recovery from quorum loss, so that it is never reused."""
 
     number: int
 
@@ -89,7 +90,9 @@ OPEN = Method(
 
 
 class Recovery:
-    """Recovers the cluster state from quorum loss, by making the survivor with the best log open a new epoch.
+    """Recovers the cluster state from quorum loss: the node with the best log becomes the only Raft voter.
+
+    Each recovery opens a new epoch, a generation of the Raft group that supersedes the old one.
 
     Args:
         me: This node.
@@ -140,13 +143,15 @@ class Recovery:
         return tuple(sorted(found, key=lambda survivor: survivor.rank, reverse=True))
 
     def take_output(self) -> None:
-        """Wake the requests that wait for an epoch reservation to be durable; called after each group output."""
+        """Wake the RPC handlers that wait for a recovery's number to reach the disk; called after each Raft step."""
         if self._moved is not None:
             self._moved.set()
             self._moved = None
 
     async def open_epoch(self, number: int, *, deadline: float) -> tuple[NodeId, int]:
-        """Make the best survivor open its next epoch, `number`. Return that node and the epoch's id.
+        """Make the node with the best log the sole voter of the Raft group's next epoch (generation), `number`.
+
+        Return that node and the epoch's id.
 
         Raises:
             RefusedError: A survivor hears a leader, so no recovery is needed.
@@ -169,7 +174,7 @@ class Recovery:
         return best.node_id, opened.epoch
 
     async def _announce(self, number: int, survivors: Sequence[Survivor], deadline: float) -> None:
-        """Reserve an epoch number on every survivor: `number`, or a higher one if it was reserved before."""
+        """Reserve a unique number for this recovery on every reachable node: `number`, or higher if it is taken."""
         while True:
             heard = 0
             for survivor in survivors:

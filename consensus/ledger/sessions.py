@@ -11,7 +11,10 @@ from mesh.errors import Kind
 
 
 def open_in(sessions: dict[bytes, Session], context: Context, *, most: int, most_of_one: int | None) -> str:
-    """Open a session and return its id in hex. At the total or per-proposer limit, evict the least recently used."""
+    """Open a session that deduplicates a node's Raft proposals, and return its id in hex.
+
+    At the total or per-proposer limit, evict the least recently used session.
+    """
     crowded = list(sessions.values())
     own = [session for session in crowded if session.node_id == context.proposer]
     if most_of_one is not None and len(own) >= most_of_one:

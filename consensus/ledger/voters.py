@@ -38,7 +38,7 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True)
 class VoterStep:
-    """The next configuration to propose, and why."""
+    """The next Raft membership to propose: its voters and learners, and the reason for the change."""
 
     voters: frozenset[NodeId]
     learners: frozenset[NodeId]
@@ -152,7 +152,7 @@ def is_stopping(member: Member) -> bool:
 
 
 def may_keep_vote(member: Member) -> bool:
-    """Return whether a member is stopping but may stay a voter when fewer than `VOTERS_KEPT` would remain."""
+    """Return whether a member that is shutting down may stay a Raft voter if too few voters would remain."""
     return is_stopping(member) and member.trusted and member.may_vote and not member.relearn
 
 

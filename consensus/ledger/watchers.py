@@ -35,7 +35,10 @@ class NotificationLimiter:
         return max(self._used_until - BURST * TELL_EVERY_S, self._done_at + APART_S)
 
     def note(self, now: float, changes: int) -> None:
-        """Charge a notification that covers `changes` changes. The resulting delay is capped at one interval."""
+        """Count a notification of `changes` state changes against the rate limit.
+
+        It delays the next notification by at most one interval of the steady rate.
+        """
         used_until = max(self._used_until, now) + min(max(1, changes), CHARGED_MAX) * TELL_EVERY_S
         self._used_until, self._done_at = min(used_until, now + (BURST + 1) * TELL_EVERY_S), now
 
@@ -68,7 +71,7 @@ class Watchers:
 
     @contextmanager
     def watch(self) -> Iterator[trio.MemoryReceiveChannel[LedgerChanged]]:
-        """Yield a channel that holds the newest unread change."""
+        """Subscribe to cluster state changes: yield a channel that holds only the newest unread notification."""
         sender, receiver = trio.open_memory_channel[LedgerChanged](1)
         watcher = _Watcher(sender, receiver)
         self._open.append(watcher)

@@ -66,7 +66,10 @@ class DeferredDrops:
         self.on_begun()
 
     def _free_name(self, prefix: str) -> str:
-        """Return an unused name with this prefix. The root page number would not stay unique in a copy of the file."""
+        """Return an unused name with this prefix for a dropped table or index that awaits deletion.
+
+        Names use a counter, because a root page number would not stay unique in a copy of the SQLite file.
+        """
         found = self._state.rows("SELECT name FROM sqlite_schema WHERE name GLOB ?", (f"{prefix}*",))
         taken = {name for (name,) in found}
         return next(name for number in count() if (name := f"{prefix}{number}") not in taken)

@@ -59,7 +59,7 @@ class Duplicates:
 
     @property
     def is_watching(self) -> bool:
-        """Whether any index is being tracked for duplicates."""
+        """Whether any index that is about to become unique is being tracked for duplicate keys."""
         return bool(self._watches)
 
     def watch(self, table: int, name: str) -> None:
@@ -71,7 +71,7 @@ class Duplicates:
                 self._hook()
 
     def forget(self, table: int | None = None) -> None:
-        """Stop tracking duplicates in this table, or in all tables if it is None."""
+        """Stop tracking duplicate keys for this table's pending unique indexes, or for all tables' if it is None."""
         self._end(lambda watch: table in (None, watch.index.table))
 
     def _end(self, is_over: Callable[[_Watch], bool]) -> None:
@@ -84,7 +84,7 @@ class Duplicates:
 
     @contextmanager
     def unwatched(self) -> Iterator[None]:
-        """Suspend the recording of written rows, for writes that change no values."""
+        """Stop queueing written rows for duplicate-key checks during the block, whose writes must change no values."""
         self._state.connection.set_update_hook(None)
         try:
             yield

@@ -130,7 +130,10 @@ class SharingCommit(Commit):
 
 @dataclass(frozen=True, slots=True)
 class Reliance:
-    """The locks that a transaction relied on and that row version checks cannot replace (`query.store.lock_epochs`)."""
+    """The tables on which a committing transaction relied on locks, and the lock manager's epoch that granted them.
+
+    It reveals conflicts after a lock manager failover that row version checks miss; see `query.store.lock_epochs`.
+    """
 
     tenure: int  # the lock epoch in which all the locks were held
     since: int  # reads under the locks were at least as new as this Raft index; 0: no such reads
@@ -141,7 +144,10 @@ class Reliance:
 @SQL.message("sql.relying-commit")
 @dataclass(frozen=True, slots=True)
 class RelyingCommit(SharingCommit):
-    """A commit that relied on locks. It is refused if another lock manager may have granted conflicting ones."""
+    """The Raft entry that commits a transaction that relied on table or row locks.
+
+    It is refused if the lock manager changed, as in a leader failover, and conflicting locks may have been granted.
+    """
 
     reliance: Reliance = Reliance(NO_TENURE, 0, (), ())
 
@@ -159,7 +165,10 @@ class RowImages:
 @SQL.message("sql.sharded-commit")
 @dataclass(frozen=True, slots=True)
 class ShardedCommit(RelyingCommit):
-    """A transaction that defines, writes or locks a sharded table, or a table joined to one by a foreign key."""
+    """The Raft entry that commits a transaction that defines, writes or locks a sharded table.
+
+    It is also used for a table linked to a sharded one by a foreign key.
+    """
 
     since: int = 0  # the store's index before the transaction's first statement
     images: tuple[RowImages, ...] = ()
@@ -168,7 +177,10 @@ class ShardedCommit(RelyingCommit):
 @SQL.message("sql.stage-images")
 @dataclass(frozen=True, slots=True)
 class StageImages:
-    """Row images sent ahead of a `ShardedCommit` that is too large for one Raft entry."""
+    """A Raft entry with copies of the sharded rows that a transaction's conflict checks need.
+
+    It is sent ahead of a commit that is too large for one entry.
+    """
 
     transaction: bytes
     number: int  # in the same sequence as `Stage.number`
@@ -188,7 +200,7 @@ class Stage:
 @SQL.message("sql.fragment")
 @dataclass(frozen=True, slots=True)
 class Fragment:
-    """A byte range of data that cannot be split into `Stage` entries: one large row, or very many catalog changes.
+    """A Raft entry with a byte range of one large row, or of a set of catalog changes, that exceeds one entry.
 
     The joined fragments are a `Commit` encoded by `JOINED`, whose rows are treated like those of a `Stage`. If it has
     no rows and is the transaction's first part, it carries the final commit's catalog changes and read set.
@@ -235,7 +247,7 @@ class SetSequence:
 
 
 def level_of(payload: bytes) -> int:
-    """Return the cluster feature level that an encoded, unbatched entry requires."""
+    """Return the feature level (protocol version) that nodes need to apply this encoded, unbatched SQL entry."""
     if NEWER_KIND.search(payload):
         return ROUTINES_LEVEL
     if payload.startswith(SQL.encode(Fragment(b"", 0, b"", is_last=True)).partition(b"\xc4")[0]):  # the header only

@@ -65,6 +65,9 @@ def canonical(type_: Any, value: Any) -> Any:
 
 
 def provide(connection: apsw.Connection) -> None:
-    """Register the `canonical` function. Every connection that reads, writes or copies indexes on it needs this."""
+    """Register the SQLite function that normalises jsonb, citext and array values for use as index keys.
+
+    Every connection that reads, writes or copies such indexes needs it.
+    """
     function: Callable[..., Any] = canonical
     connection.create_scalar_function(FUNCTION, function, 2, deterministic=True)

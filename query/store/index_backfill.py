@@ -198,7 +198,10 @@ class IndexBackfill:
         edit_schema(self._state, index.name, sql=whole(self._statement(index.name)))
 
     def rest(self) -> None:
-        """Turn `writable_schema` off if all indexes are complete, so that a missing entry is again corruption."""
+        """Turn SQLite's `writable_schema` off if no index is being backfilled.
+
+        While it is on, SQLite does not report a row that is missing from an index as corruption.
+        """
         assert not self._state.is_changing, "a rollback could bring back one that is not"
         if self._state.row(_UNFILLED) is None:
             self._state.connection.pragma("writable_schema", False)

@@ -1,7 +1,8 @@
-"""Fences commits by lock epoch, so that a change of lock manager cannot break mutual exclusion.
+"""Refuses commits whose locks may have been granted twice because the SQL lock manager changed.
 
-Locks exclude each other only within one epoch, a random id that the stored data calls a tenure. If two transactions
-held locks on a table at the same time in different epochs, the second to commit is refused. See docs/design/sql.md.
+Locks exclude each other only within one lock epoch: a lock manager's period in charge, with a random id that the stored
+data calls a tenure. If two transactions held locks on a table at the same time in different epochs, the second to
+commit is refused. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -25,13 +26,16 @@ _FORGET_DROPPED = "DELETE FROM tenures WHERE abs(oid) NOT IN (SELECT oid FROM ch
 
 
 class LockEpochs:
-    """Records the lock epoch in which each table was last locked, to detect conflicts across lock manager changes."""
+    """Records which lock manager's locks each table was last committed under, to detect conflicts after a failover."""
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state
 
     def rely(self, reliance: Reliance, index: int) -> None:
-        """Record a commit's locks. Raise `NotApplied` if a conflicting commit of another lock epoch intervened."""
+        """Record the tables that a committing transaction locked.
+
+        Raise `NotApplied` if a conflicting transaction committed meanwhile with locks from another lock manager.
+        """
         state, tenure, locked, referred = self._state, reliance.tenure, reliance.locked, reliance.referred
         state.run(_CREATE)
         against = (*locked, *referred, *(-oid for oid in locked)) if reliance.since else ()

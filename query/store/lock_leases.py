@@ -39,7 +39,7 @@ class SetLeases:
 
 
 def set_leases(state: SqliteState, entry: SetLeases) -> str:
-    """Apply a `SetLeases` entry, and return the first transaction id that it reserves."""
+    """Apply an entry that revokes and adds advisory-lock leases and reserves transaction ids; return the first id."""
     state.run(_CREATE_LEASES)
     state.run(_CREATE_IDS)
     revoked = [row for row in state.rows("SELECT lease FROM lock_leases") if row[0] not in entry.kept]
@@ -51,7 +51,10 @@ def set_leases(state: SqliteState, entry: SetLeases) -> str:
 
 
 def check_lease(state: SqliteState, lease: int) -> None:
-    """Refuse a commit whose advisory-lock lease was revoked. Commits carry the negated lease as a `TableRead`."""
+    """Refuse a commit if the lease under which its session held advisory locks was revoked.
+
+    A commit carries the lease id in its read set, negated, in place of a table oid.
+    """
     state.run(_CREATE_LEASES)
     if state.row(IS_VALID, (lease,)) is None:
         raise stale("The session's advisory locks were lost.")

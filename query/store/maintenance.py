@@ -114,7 +114,7 @@ class StoreMaintenance:
                 duplicates.forget()
 
     async def _keep_up(self, duplicates: Duplicates) -> None:
-        """Run pending duplicate checks, and return when a write transaction can begin, as `_wait_turn` does."""
+        """Run duplicate-key checks for pending unique indexes, then wait until a write transaction can begin."""
         await self._wait_turn()
         if (search := duplicates.search()) is not None:
             await trio.to_thread.run_sync(search)

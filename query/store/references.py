@@ -67,7 +67,10 @@ class References:
         return self._is_partial is not None and self._is_partial(foreign.target)
 
     def _may_stay(self, table: Table, foreign: ForeignKey) -> bool:
-        """Return whether an unchanged reference may lack a local parent: the key is NOT VALID or the parent sharded."""
+        """Return whether a row whose foreign key value is unchanged may lack its parent row in the local store.
+
+        It may if the constraint is NOT VALID, or if some rows of the parent table are stored only on shard nodes.
+        """
         return foreign.oid in table.not_valid or self._lacks_parents(foreign)
 
     def _note_before(self, table: Table, rows: Runs, changed: Sequence[int]) -> None:

@@ -14,7 +14,10 @@ STEP_BYTES = 1024 * 1024
 
 
 def weight_of(columns: Sequence[str]) -> str:
-    """Return a SQLite expression for the bytes in these columns. The sum is balanced: 1,600 terms would be too deep."""
+    """Return a SQLite expression for the total bytes in these columns of a row.
+
+    The sum is a balanced tree, because a chain of 1,600 columns would exceed SQLite's expression depth limit.
+    """
     if len(columns) < 2:
         return f"ifnull(octet_length({columns[0]}), 0)" if columns else "0"
     half = len(columns) // 2
@@ -22,7 +25,7 @@ def weight_of(columns: Sequence[str]) -> str:
 
 
 def rows_of_a_step(state: SqliteState, name: str, rows_max: int, which: str = "") -> int:
-    """Return how many of a table's first rows add up to `STEP_BYTES`. The result is at least one.
+    """Return how many of a table's first rows fill the byte budget for one step of a long operation; at least 1.
 
     Args:
         name: The SQLite table.

@@ -41,7 +41,10 @@ class KnownTable:
 
 
 class Buffer(Protocol):
-    """The bookkeeping of a sharded table, whose stored table has only the recently changed rows."""
+    """The interface for recording a sharded table's row changes until the nodes that store its shards copy them.
+
+    The local SQLite table is only a buffer of recently changed rows.
+    """
 
     def truncate(self) -> Iterator[None]:
         """Invalidate all of the table's rows on the shard nodes."""
@@ -50,7 +53,7 @@ class Buffer(Protocol):
         """Reserve `count` consecutive row ids, and return the first."""
 
     def mark(self, rows: Runs) -> None:
-        """Record that these rows were just inserted, updated or deleted."""
+        """Record that these sharded rows were inserted, updated or deleted, so that their shards copy the change."""
 
 
 class RowTables:
@@ -164,10 +167,10 @@ class RowTables:
         return known
 
     def vacate(self, table: Table, changes: TableChanges, references: References, at_once: int) -> Iterator[None]:
-        """Set unique columns that will be updated to NULL before `apply`, so that rows can exchange keys across steps.
+        """Temporarily set the unique-key columns that a commit updates to NULL, before its changes are applied.
 
-        NULL may move a row into a partial index, so an update of its predicate's columns must also send its key
-        columns.
+        Rows can then swap keys even if they are updated in different steps. NULL may move a row into a partial index,
+        so an update of its predicate's columns must also send its key columns.
         """
         keyed = self._keyed_columns(table) & set(changes.columns)
         for rows in cut(changes.updated if keyed else b"", at_once):
@@ -290,6 +293,9 @@ def _numbered_text(table: int, columns: Sequence[int]) -> str:
 
 @lru_cache(TEXTS_KEPT)
 def _update_text(table: int, columns: Sequence[int]) -> str:
-    """Return a version-checked UPDATE. Its parameters are the row id, old `_stamp`, values and new `_stamp`."""
+    """Return an UPDATE that changes a row only if its version (`_stamp`) is still the one that was read.
+
+    Its parameters are the row id, the old version, the values and the new version.
+    """
     parts = "".join(f"c{number} = ?{place}, " for place, number in enumerate(columns, 3))
     return f"UPDATE t{table} SET {parts}_stamp = ?{len(columns) + 3} WHERE _id = ?1 AND _stamp = ?2"

@@ -52,13 +52,13 @@ class Staging:
         self._count(len(payload))
 
     def tables(self, transaction: bytes) -> Iterator[TableChanges]:
-        """Yield a transaction's staged row changes in order."""
+        """Yield, in order, the row changes that a large transaction sent in Raft entries ahead of its commit."""
         for piece in self._pieces(transaction):
             if not isinstance(piece, StageImages):
                 yield from piece.tables
 
     def images(self, transaction: bytes) -> Iterator[RowImages]:
-        """Yield a transaction's staged copies of sharded rows."""
+        """Yield the copies of sharded rows that a large transaction sent ahead of its commit, for conflict checks."""
         for piece in self._pieces(transaction):
             if isinstance(piece, StageImages):
                 yield from piece.images
@@ -93,7 +93,7 @@ class Staging:
             raise stale("The pieces of this transaction were thrown away.")
 
     def remove_each(self, transaction: bytes) -> Iterator[None]:
-        """Delete a transaction's staged parts, yielding after each."""
+        """Delete the entries that a large transaction sent ahead of its commit, yielding after each."""
         text = "SELECT number, length(piece) FROM staged WHERE transaction_id = ?"
         for number, size in list(self._state.rows(text, (transaction,))):
             assert isinstance(size, int), "it has a length"
@@ -102,14 +102,14 @@ class Staging:
             yield
 
     def remove(self, transaction: bytes) -> None:
-        """Delete a transaction's staged parts."""
+        """Delete the entries that a large transaction sent ahead of its commit."""
         size = self._state.row("SELECT total(length(piece)) FROM staged WHERE transaction_id = ?", (transaction,))
         assert size is not None and isinstance(size[0], float), "a total is one, and exact up to 2^53"
         self._state.run("DELETE FROM staged WHERE transaction_id = ?", (transaction,))
         self._count(-int(size[0]))
 
     def clear(self) -> None:
-        """Delete the staged parts of all transactions."""
+        """Delete all stored entries that large transactions sent ahead of their commits."""
         self._state.run("DELETE FROM staged")
         self._state.run("UPDATE staged_bytes SET size = 0")
 

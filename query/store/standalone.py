@@ -71,11 +71,14 @@ class StandaloneStore:
             return self._holders
 
     def drain(self) -> None:
-        """Assign all shards, and move buffered rows to the shards' nodes as far as open transactions allow. Blocks."""
+        """Assign all shards to the in-process test nodes, and move committed rows to them. Blocks.
+
+        Rows stay in this store while open transactions need them.
+        """
         self.holders.drain()
 
     def step_shards(self) -> None:
-        """Run one round of `drain`: poll the shard nodes, then either assign shards or record their progress."""
+        """Run one round of shard coordination: poll the shard nodes, then assign shards or record copy progress."""
         self.holders.step()
 
     def stop_holder(self, holder: str) -> None:

@@ -106,7 +106,7 @@ def _has_rows_alone(commit: Commit) -> bool:
 
 
 def _decode(payload: bytes) -> object:
-    """Decode an entry. The kinds that change the shard map are registered when the first one arrives."""
+    """Decode a SQL Raft entry, importing the types of shard map entries only when the first one arrives."""
     try:
         return SQL.decode(payload)
     except UpgradeNeeded:
@@ -154,12 +154,12 @@ class StoreTables:
 
     @property
     def path(self) -> str:
-        """The SQLite file's path, for `connect_to_read`. The file may change at any time; see `SqliteState.path`."""
+        """The SQLite file's path, for opening read-only connections. It changes when a peer's copy is installed."""
         return self._state.path
 
     @property
     def connection(self) -> apsw.Connection:
-        """The writer's connection, for short reads between entries."""
+        """The SQLite connection that applies Raft entries. Use it only for short reads between entries."""
         return self._state.connection
 
     def run(self, payload: bytes, context: Context) -> Result:
@@ -257,11 +257,11 @@ class StoreTables:
         return done()
 
     def refuse(self, payload: bytes) -> None:
-        """Clean up after a long-running entry was rolled back: clear the catalog cache and delete its staged parts."""
+        """Clean up after a slow commit was rolled back: clear the catalog cache and delete the data it sent ahead."""
         self._forget(self._entry(payload))
 
     def break_off(self) -> None:
-        """Discard all staged transaction parts after log entries were lost.
+        """Discard the stored parts of uncommitted multi-entry transactions, after a recovery lost Raft entries.
 
         A commit does not state how many parts it has, so it would otherwise apply an incomplete transaction.
         """
@@ -377,9 +377,10 @@ class StoreTables:
         self._last_changes.note(changed, index)
 
     def _begin_sharded(self, commit: Commit, index: int, at_once: int) -> Generator[None, None, ShardedChanges | None]:
-        """Start a commit's work on sharded tables: check its age, and load the row copies that it carries.
+        """Start a commit's work on sharded tables; return None if it cannot affect any.
 
-        Return None if the commit cannot affect sharded tables.
+        Refuse a transaction that is too old to check for conflicts, and load its copies of the sharded rows that those
+        checks need.
         """
         if not isinstance(commit, ShardedCommit) and not ((commit.objects or commit.staged) and self._has_shards()):
             return None
@@ -397,7 +398,10 @@ class StoreTables:
         return shards
 
     def _certifiable(self, changes: TableChanges | RowsSeen, index: int, *, has_images: bool) -> Table:
-        """Return the table of these rows. If it involves shards, refuse a commit that is not a `ShardedCommit`."""
+        """Return the definition of the table in which a commit changes or share-locks these rows.
+
+        Refuse the commit if that table, or one linked by a foreign key, was sharded after the transaction began.
+        """
         table = self._as_computed(changes, index)
         if not has_images and self._rows.is_near_shards(table):
             raise stale(NOT_SHARDED_COMMIT)

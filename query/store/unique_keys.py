@@ -36,12 +36,12 @@ class UniqueKey:
 
 
 def of_key(table: Table, key: Key) -> UniqueKey:
-    """Build the `UniqueKey` of a primary key or unique constraint."""
+    """Describe a primary key or unique constraint as SQLite expressions, for finding duplicates."""
     return UniqueKey(key.oid, key.name, tuple(map(_part, named(table, key.columns))))
 
 
 def of_index(table: Table, index: Index) -> UniqueKey:
-    """Build the `UniqueKey` of an index."""
+    """Describe an index's key and predicate as SQLite expressions, for finding duplicates."""
     parts = [
         _part(table.columns[part.column - 1]) if part.column else _Part(part.expression, part.stored, part.stored)
         for part in index.parts

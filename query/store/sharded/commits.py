@@ -27,7 +27,10 @@ COMPILED_MAX = 500
 
 
 class ShardedTables:
-    """Applies commits to sharded tables. Its cache depends only on definitions, so rollbacks cannot outdate it."""
+    """Applies commits to sharded tables, and caches each table's compiled key-to-shard function.
+
+    The cache depends only on table definitions, so rollbacks cannot outdate it.
+    """
 
     def __init__(self, state: SqliteState, catalog: Catalog, rows: RowTables, last_changes: LastChanges) -> None:
         self.state = state
@@ -45,19 +48,21 @@ class ShardedTables:
         return known
 
     def begin(self, commit: Commit, index: int) -> ShardedChanges:
-        """Start to apply a commit.
+        """Start applying a commit to sharded tables, and return the object that tracks its changes to them.
 
         Raises:
-            NotApplied: The transaction is so old that changes made since its start may have left the buffer.
+            NotApplied: The transaction is too old to check for conflicts: rows changed since it began may now be stored
+                only on shard nodes.
         """
         return ShardedChanges(self, commit, index)
 
 
 class ShardedChanges:
-    """The effect of one commit on sharded tables.
+    """Applies the steps of one commit that concern sharded tables.
 
-    A table that the commit creates or converts is treated as unsharded until `finish` assigns its rows to shards. A
-    commit other than a `ShardedCommit` may change definitions, and is assumed to have begun before every change.
+    A table that the commit creates or converts is treated as unsharded until `finish` assigns its rows to shards. Only
+    a `ShardedCommit` records when its transaction began; any other commit may change definitions, and is assumed to
+    have begun before every change.
     """
 
     def __init__(self, tables: ShardedTables, commit: Commit, index: int) -> None:
@@ -82,9 +87,10 @@ class ShardedChanges:
     def place_images(
         self, images: Iterable[RowImages], objects: Sequence[ObjectChange], at_once: int
     ) -> Iterator[None]:
-        """Insert the row copies that a commit carries into the local buffer, unless those rows have changed since.
+        """Insert a commit's copies of the sharded rows that it depends on into SQLite, for its conflict checks.
 
-        Call this before any definition changes, because the old definition determines the shard that stores each row.
+        Rows that changed since they were read are skipped. Call this before any DDL, because the old table definition
+        determines the shard that stores each row.
         """
         for some in images:
             if (table := self._table_of(some, objects)) is None:
@@ -106,7 +112,7 @@ class ShardedChanges:
                 yield
 
     def _table_of(self, images: RowImages, objects: Sequence[ObjectChange]) -> ShardedTable | None:
-        """Return the stored definition of the table that these row copies belong to, or None if it is unsharded."""
+        """Return the definition of the sharded table whose rows a commit carries copies of; None if unsharded."""
         found = self._tables.catalog.find(images.table)
         entry, stored = found or (0, None)
         computed_with = stored
@@ -155,7 +161,9 @@ class ShardedChanges:
         return self._has_shards and self._select("trimmed", table) == [(1,)]
 
     def buffer_for(self, table: Table, changes: TableChanges) -> _Buffer | None:
-        """Return the write buffer for changes to a sharded table, or None for an unsharded or newly sharded one.
+        """Return the object that records a table's row changes for its shards to copy.
+
+        Return None if the table is unsharded, or becomes sharded in this commit.
 
         Raises:
             NotApplied: A constraint was added after the transaction began, so it may be unchecked on the shards.
@@ -190,7 +198,9 @@ class ShardedChanges:
     # --- after the rows ---------------------------------------------------------------------------------------
 
     def finish(self, commit: Commit) -> Iterator[None]:
-        """Assign the rows of newly sharded tables to shards, update the shard map, and check the buffer's size limit.
+        """Finish a commit: assign the rows of newly sharded tables to shards, and update the shard map.
+
+        Then check the size limit of the buffer, which holds changed rows until their shards have copied them.
 
         Raises:
             NotApplied: The buffer is full, or a new constraint may not hold for the rows on the shard nodes.
@@ -216,7 +226,7 @@ class ShardedChanges:
         self._check_room()
 
     def _check_constraints(self, read: set[int]) -> None:
-        """Accept a new constraint only if the session has verified it on the rows that the tables have now."""
+        """Refuse a new unique or foreign key on sharded rows if they changed after the SQL session validated it."""
         for table, verified in _new_constraints(self._changes):
             self._state.run("UPDATE shard_tables SET constrained = ? WHERE oid = ?", (self._index, table))
             if not any(map(self.is_partial, verified)):
@@ -233,7 +243,7 @@ class ShardedChanges:
         yield from self._marks.mark_new(self._tables.sharding(table), self._in_steps(table))
 
     def _mark_moved(self, table: ShardedTable) -> Iterator[None]:
-        """Reassign buffered rows after a change to the table's key-to-shard directory.
+        """Reassign rows that await copying to shards, after the table's explicit key-to-shard mapping changed.
 
         The session has verified that the shard nodes store no affected rows.
         """
@@ -246,7 +256,7 @@ class ShardedChanges:
             yield
 
     def _in_steps(self, table: Table) -> Iterator[tuple[int, int]]:
-        """Yield ranges of `_id` that cover the buffered rows."""
+        """Yield row id ranges that split a sharded table's locally stored rows into small batches."""
         some = f"SELECT _id FROM t{table.oid} WHERE _id > ? ORDER BY _id LIMIT {ROWS_AT_ONCE}"
         last = 0
         while True:
@@ -267,7 +277,7 @@ class ShardedChanges:
 
 
 class _Buffer:
-    """Implements `query.store.rows.Buffer` for one sharded table during one commit."""
+    """Records one commit's row changes to one sharded table, for its shards to copy; see `query.store.rows.Buffer`."""
 
     def __init__(self, changes: ShardedChanges, sharding: Sharding) -> None:
         self._changes = changes

@@ -123,7 +123,7 @@ class Marks:
             self._account(table, self._index, len(marks), sum(map(itemgetter(2), marks)))
 
     def _measure(self, sharding: Sharding, run: tuple[int, int]) -> list[tuple[int, int, int]]:
-        """Return the shard, `_id` and counted size of each buffered row in a range."""
+        """Return the shard, row id and bytes (with overhead) of each locally stored sharded row in an id range."""
         rows, shard_of = select(self._state, sharding.measure, run), sharding.shard_of
         if (size := max(map(itemgetter(2), rows), default=0)) > ROW_BYTES_MAX:
             detail = f'A row of "{sharding.table.name}" has {size} bytes; the limit is {ROW_BYTES_MAX}.'
@@ -131,7 +131,10 @@ class Marks:
         return [(shard_of(key), row, MARK_BYTES + size) for row, key, size in rows]
 
     def remove(self, marks: Iterable[tuple[int, int, int, int, int]]) -> Iterator[None]:
-        """Delete change records in steps. Each is given as (table, row id, shard, Raft index, size)."""
+        """Delete records of row changes that were queued for shards to copy, yielding between steps.
+
+        Each is given as (table, row id, shard, Raft index, size).
+        """
         marks = sorted(marks, key=itemgetter(2))
         for start in range(0, len(marks), ROWS_AT_ONCE):
             some = marks[start : start + ROWS_AT_ONCE]
@@ -142,7 +145,7 @@ class Marks:
             yield
 
     def remove_all(self, table: int) -> Iterator[None]:
-        """Delete all of a table's change records, yielding between steps."""
+        """Delete all records of a table's row changes that await copying to shards, yielding between steps."""
         text = "SELECT oid, id, shard, entry, bytes FROM shard_marks WHERE oid = ? ORDER BY id, shard LIMIT ?"
         while marks := select(self._state, text, (table, SORTED_MARKS)):
             yield from self.remove(marks)
@@ -161,7 +164,7 @@ class Marks:
             self.own_bytes += size
 
     def save(self) -> None:
-        """Add the changes to the buffer's totals. Call it once, last."""
+        """Update the stored count and size of row changes that await copying to shards. Call it once, last."""
         self._state.run(
             "UPDATE shard_buffer SET marks = marks + ?, bytes = bytes + ?, converted_bytes = converted_bytes + ?",
             (self._count, self.grown_bytes, self._converted_bytes),

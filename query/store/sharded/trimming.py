@@ -1,4 +1,4 @@
-"""Applies shard map changes, and trims buffered rows once all nodes that store their shard have copied them."""
+"""Applies shard map changes, and deletes rows from the Raft-replicated store once all their shard's nodes have them."""
 
 from __future__ import annotations
 
@@ -38,14 +38,17 @@ _Mark = tuple[int, int, int, int]
 
 
 def create_shard_tables(state: SqliteState) -> None:
-    """Create the tables of `query.shards.snapshot` unless the store has them."""
+    """Create the internal SQLite tables for the shard map and for changes that await copying, unless they exist."""
     if not has_shards(state.connection):
         for statement in CREATE_SHARD_TABLES:
             state.run(statement)
 
 
 def change_map(state: SqliteState, entry: MapEntry, context: Context) -> Generator[None, None, str]:
-    """Apply an entry to the shard map and trim the buffer, in steps. Return `MORE_TO_TRIM` or nothing."""
+    """Apply a Raft entry to the shard map, and delete local rows that their shards have copied, in steps.
+
+    Return `MORE_TO_TRIM` if more such rows remain than one entry may delete, or else "".
+    """
     index = context.index
     create_shard_tables(state)
     state.run("INSERT OR REPLACE INTO shard_epochs VALUES (?, ?)", (epoch_of(context.term), index))
@@ -59,7 +62,10 @@ def change_map(state: SqliteState, entry: MapEntry, context: Context) -> Generat
 
 
 def name_shards(state: SqliteState, table: int, definition: ShardedTable | None) -> None:
-    """Record the named shards in a table's key-to-shard directory. Call `update_named` next to update the shard map."""
+    """Record which shard names a table's explicit key-to-shard mapping uses.
+
+    Call `update_named` next, to add them to the cluster's shard map.
+    """
     state.run("DELETE FROM shard_names WHERE oid = ?", (table,))
     names = sorted({entry.shard for entry in definition.directory}) if definition else []
     state.run_each(
@@ -79,10 +85,10 @@ def update_named(state: SqliteState, index: int) -> None:
 
 
 def _with_used_names(state: SqliteState, current: ShardMap, index: int) -> ShardMap:
-    """Return the shard map with exactly the named shards that are in use.
+    """Return the shard map with its user-named shards updated to those that tables' key-to-shard mappings use.
 
-    A shard that no table names stays until its buffered changes are trimmed. Until then its nodes still store deleted
-    rows, which would reappear if a table named the shard again.
+    An unused shard stays until its nodes have copied its pending changes. Until then they still store deleted rows,
+    which would reappear if a table used the name again.
     """
     names = dict(select(state, "SELECT shard, min(name) FROM shard_names GROUP BY shard"))
     for one in current.named:
@@ -98,7 +104,7 @@ def _write_map(state: SqliteState, changed: ShardMap, index: int) -> None:
 
 
 def _trim(state: SqliteState, shard_map: ShardMap, index: int) -> Generator[None, None, bool]:
-    """Remove buffered changes that all nodes of their shard have copied, and return whether none remain.
+    """Delete queued row changes that all nodes of their shard have copied; return whether all such are gone.
 
     The oldest go first, whatever their shard, because rows that were written together share pages.
     """
@@ -122,7 +128,7 @@ def _trim(state: SqliteState, shard_map: ShardMap, index: int) -> Generator[None
 
 
 def _marks_up_to(state: SqliteState, shard: int, floor: int) -> Iterator[_Mark]:
-    """Yield a shard's change records up to Raft index `floor`, oldest first.
+    """Yield the records of row changes queued for a shard to copy, up to Raft index `floor`, oldest first.
 
     The query's page size starts small and doubles, because most shards contribute only a few.
     """
@@ -137,7 +143,10 @@ def _marks_up_to(state: SqliteState, shard: int, floor: int) -> Iterator[_Mark]:
 
 
 def _remove_rows(state: SqliteState, due: Iterable[_Mark]) -> list[tuple[int, int, int, int, int]]:
-    """Delete the buffered rows of these change records, up to `STEP_BYTES`. Return the records for `Marks.remove`."""
+    """Delete local rows that their shards have already copied, up to one step's byte budget.
+
+    Return the records of the changes that were handled, which the caller deletes with `Marks.remove`.
+    """
     execute, taken, total = state.connection.cursor().execute, [], 0
     buffered: dict[int, list[tuple[int]]] = {}
     for entry, table, row, shard in due:

@@ -1,4 +1,7 @@
-"""Entry point that a running daemon of the previous release starts after its package was upgraded."""
+"""Alias of `daemon.sql.arrow_writer` at its old path.
+
+A daemon of the previous release that is still running after a package upgrade starts its child process by this name.
+"""
 
 from daemon.sql.arrow_writer import main
 

@@ -48,7 +48,7 @@ from storage.objects.versions import Versions
 
 @dataclass(frozen=True, slots=True)
 class Services(NodeCore):
-    """The node's core, together with its stores and features."""
+    """All components of a running node that API handlers can use, such as gossip, the scheduler, files and SQL."""
 
     gossip: Gossip
     address_book: AddressBook

@@ -1,4 +1,4 @@
-"""The components that a restore writes to."""
+"""Groups the node components into which a backup is restored, such as the cluster state, files and app sources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The treatment of each kind of secret in a backup. A hidden secret has a prefix and a colon that give its kind."""
+"""Decides for each kind of secret whether a backup copies, converts or omits it.
+
+The name of an internal secret (one that is not listed to users) starts with its kind and a colon.
+"""
 
 from __future__ import annotations
 

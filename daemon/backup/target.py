@@ -1,4 +1,4 @@
-"""Checks that a mesh is new, and marks it while a backup is being restored into it."""
+"""Checks that a mesh is empty before a backup is restored into it, and records that the restore is in progress."""
 
 from __future__ import annotations
 

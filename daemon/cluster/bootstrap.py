@@ -1,4 +1,4 @@
-"""Decides what a node without state does with its peers' answers: join, create the mesh, or wait. It does no I/O.
+"""Decides from its peers' replies whether a new node joins their mesh, creates one, or waits. No I/O.
 
 Only the first peer creates a mesh, and only when every other peer has proved that it is in none. A peer that is silent
 may hold the mesh, so a first node that lost its disk never starts a second one.

@@ -27,9 +27,9 @@ from mesh.security.identity import Identity
 
 @dataclass(frozen=True, slots=True)
 class NodeCore:
-    """A node's settings, identity, links, cluster state, event log and task supervisor.
+    """The components that all of a node's features share: settings, identity, links, cluster state, events and tasks.
 
-    It holds no feature. A feature that uses another one, or a store, takes that as a separate argument.
+    Features (such as backups or alerts) and stores are not in it; code that needs one takes it as a separate argument.
     """
 
     config: Config

@@ -1,4 +1,4 @@
-"""Stops this node when its peers' close reasons (`mesh.link.close_reason`) show that it was removed or replaced.
+"""Stops this node when peers, on closing their connections, report that it was removed or replaced by a clone.
 
 The cluster state is the only authority on membership, but a removed node can no longer read it. The node therefore
 accepts its removal once the voters that report it would form a quorum together with the node itself, because at least

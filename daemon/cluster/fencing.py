@@ -1,4 +1,4 @@
-"""Registers this boot in the cluster state, and fences the node if it was removed or replaced by a clone.
+"""Registers this boot (run of the node) in the cluster state, and stops the node if it was removed or replaced.
 
 The cluster state records one Raft log id and one boot per node. That detects three faults, each with its own message:
 the state directory is an old copy, the Raft log was lost, or another copy of the directory is running.
@@ -59,11 +59,11 @@ class JoinedAsUntrusted(Exception):
 
 
 class FencingCheck:
-    """Checks against the local cluster state whether this boot is still the node's registered boot.
+    """Checks whether this node must stop because it was removed, or a copy of its state directory replaced it.
 
-    A lagging cluster state shows an earlier boot, of this directory or of the one it was copied from. So until this
-    boot appears there, only a removal fences the node. After that, any other boot in its place is a later one, of a
-    clone.
+    Each boot (run of a node) registers itself in the cluster state. A lagging local copy of that state shows an earlier
+    boot, of this directory or of the one it was copied from. So until this boot appears there, only a removal stops the
+    node. After that, any other boot in its place is a later one, of a clone.
     """
 
     def __init__(self, boot: BootMark) -> None:

@@ -1,4 +1,4 @@
-"""Builds the first log entry of a new mesh, with this node as its founder and the first generation of each mesh key."""
+"""Builds the first Raft log entry of a new mesh, with this node as its founder and the initial encryption keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The joining node's side of admission: presents the invite token, and saves the reply in the mesh file."""
+"""Joins a mesh as a new node: presents the invite token, and saves the returned mesh id, members and keys to disk."""
 
 from __future__ import annotations
 

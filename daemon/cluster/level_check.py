@@ -19,7 +19,7 @@ from mesh.errors import UpgradeNeeded
 
 
 class LevelCheckedState(LedgerState):
-    """A cluster state that rejects feature levels above the one that this version supports.
+    """A cluster state machine that refuses a feature level (mesh-wide format version) too new for this binary.
 
     For such a level, `apply`, `check` and `restore` raise UpgradeNeeded and change nothing.
     """

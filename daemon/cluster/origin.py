@@ -1,6 +1,6 @@
-"""The `origin` file, which tells a change of file modes, owners or times from a copy of the state directory.
+"""Maintains the `origin` file, so that chmod, chown or touch is not mistaken for copying the state directory.
 
-A copy is detected by the change time of the `place` file. chmod, chown and touch change that time too, so each start
+A copy is detected by the ctime of `place`, a file written once. chmod, chown and touch change it too, so each start
 also records it in `origin`, which stays valid for as long as these facts hold:
 
 - The directory, `place` and `origin` have the same birth times. No program can set those, so every copy has others.

@@ -1,4 +1,7 @@
-"""Registers this boot in the cluster state, retrying until there is a quorum, and briefly delays readiness for that."""
+"""Records each start of the node in the cluster state, so that a cloned or rolled-back state directory is detected.
+
+It retries until there is a quorum, and the node waits briefly for it before reporting that it is ready.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,7 @@ MEMORY_GONE = "this node's Raft log is missing: the node cannot vote until it ha
 
 
 class Registration:
-    """The identity of this boot, and the progress of its registration in the cluster state.
+    """Identifies this boot (run of the node) and records it in the cluster state, so that clones are detected.
 
     The constructor does blocking I/O, so call it in a worker thread.
 

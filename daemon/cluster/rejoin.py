@@ -19,7 +19,7 @@ from mesh.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class MemberSettings:
-    """The addresses and settings that a boot writes to its member record. Empty fields are not written."""
+    """The addresses and settings that a starting node writes to its member record. Empty fields are not written."""
 
     addresses: tuple[str, ...] = ()
     zone: str = ""

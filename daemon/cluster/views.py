@@ -1,4 +1,4 @@
-"""This node's view of the members' liveness, in the forms that the scheduler and the Raft leader's duties need."""
+"""Provides this node's view of the members' liveness to the app scheduler and to the leader's failure handling."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Its liveness is judged from single links instead of gossip, and a provider takes
 
 
 class MemberViews:
-    """Gossip's view of the trusted members, merged with the checked reports of untrusted ones."""
+    """The status of all members: from gossip for trusted nodes, and from validated self-reports for untrusted ones."""
 
     def __init__(self, gossip: Gossip) -> None:
         self._gossip = gossip

@@ -1,4 +1,4 @@
-"""The addresses at which this node accepts links."""
+"""Lists the TCP and WebSocket addresses at which this node accepts connections from other nodes."""
 
 from __future__ import annotations
 

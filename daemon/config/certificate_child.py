@@ -1,4 +1,4 @@
-"""The daemon's side of `certificate_tool`: run it, and turn its answer into a TLS context."""
+"""Runs the child process that checks or creates the API's certificate for browsers, and builds a TLS context."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings whose value from a flag or a variable is remembered for later starts, in a JSON file in the home."""
+"""Saves settings given by flag or environment variable to a JSON file in the state directory, for later starts."""
 
 from __future__ import annotations
 

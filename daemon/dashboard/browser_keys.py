@@ -1,4 +1,7 @@
-"""Checks a browser's key and signature, and names the browser. dashboard/src/session/ is the other side."""
+"""Verifies a browser's public key and signature for dashboard sign-in, and derives a name like "Chrome on Linux".
+
+The browser's code for this is in dashboard/src/session/.
+"""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ Authenticate = Callable[[str], Awaitable[Principal]]
 
 
 class LiveSockets:
-    """All live sockets of one node."""
+    """Accepts and serves the WebSockets over which this node pushes live updates to dashboards."""
 
     def __init__(self, services: Services, streams: Streams, make_call: MakeCall) -> None:
         self._services = services
@@ -98,7 +98,7 @@ class LiveSockets:
 
 
 class _Socket:
-    """One client. Nothing is sent to it after its token has been revoked or has expired."""
+    """One dashboard's WebSocket connection. Nothing is sent on it after its token has been revoked or has expired."""
 
     def __init__(
         self, services: Services, streams: Streams, authenticate: Authenticate, receive: Receive, send: Send

@@ -1,4 +1,4 @@
-"""The live socket's `events` topic."""
+"""Streams the node's recent and new events to a dashboard that subscribes to `events` on its WebSocket."""
 
 from __future__ import annotations
 

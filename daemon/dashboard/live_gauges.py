@@ -1,4 +1,4 @@
-"""Separate a document's gauges from its state.
+"""Splits the fast-changing fields (gauges) from an API response that is pushed to the dashboard.
 
 A gauge is a field that changes all the time, such as an age. Sending a whole document for each such change would be a
 constant stream, so a `gauges` message carries these values alone. A gauge is named by a dotted path. A `*` stands for

@@ -1,4 +1,4 @@
-"""The log lines of one subscription that wait for the client."""
+"""Buffers app log lines until they can be sent to the dashboard that subscribed to them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,11 @@ class Line:
 
 
 class LogBuffer:
-    """Keeps the newest `tail_lines` lines by time until `end_tail`. After that it is a queue that drops its oldest."""
+    """A bounded buffer of app log lines for a dashboard.
+
+    While past lines load, it keeps the newest `tail_lines` by timestamp. After `end_tail` is called, it is a queue that
+    drops its oldest lines when full.
+    """
 
     def __init__(self, tail_lines: int) -> None:
         self._tail_lines = tail_lines

@@ -1,4 +1,4 @@
-"""The live socket's `logs` topic: one app's logs from every node, including nodes that join or return later."""
+"""Streams one app's logs to the dashboard's WebSocket from every node, including those that join or return later."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The unsent messages of one live socket: at most one for each subscription, however slowly the client reads."""
+"""The send queue of a dashboard WebSocket: at most one message per subscription, however slowly the client reads."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Key = int | str
 
 
 class Outbox:
-    """A queue in which a message replaces the unsent one with the same key, and keeps its turn."""
+    """A dashboard WebSocket's send queue. A message replaces an unsent one with the same key, at the same position."""
 
     def __init__(self) -> None:
         self._messages: dict[Key, Message] = {}
@@ -47,7 +47,7 @@ class Outbox:
 
 
 class Feed:
-    """The outbox as one subscription uses it."""
+    """The handle through which one dashboard subscription queues its messages for the shared WebSocket."""
 
     def __init__(self, outbox: Outbox, subscription_id: int) -> None:
         self._outbox = outbox

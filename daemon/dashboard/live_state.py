@@ -1,4 +1,4 @@
-"""The live socket's state topics. Each sends the response of a GET route whenever that response changes."""
+"""Dashboard WebSocket subscriptions that mirror a GET route: the response is pushed whenever it changes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CPU_SHARE_MAX = 0.1
 
 @dataclass(frozen=True, slots=True)
 class StateTopic:
-    """The route that a topic repeats, and the gauges of its response (see `live_gauges`)."""
+    """A dashboard subscription topic that mirrors a GET route. `gauges` names fast-changing fields, sent separately."""
 
     operation: Operation[Any]
     gauges: tuple[str, ...] = ()

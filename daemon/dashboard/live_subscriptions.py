@@ -1,4 +1,4 @@
-"""The subscriptions of one live socket: their topics, parameters, scopes and limits."""
+"""Manages the subscriptions on one dashboard WebSocket: their topics, parameters, required token scopes and limits."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class _Subscription:
 
 
 class Subscriptions:
-    """Runs a task for each subscription. A subscription that fails gets a problem, and the others continue."""
+    """Runs a task per subscription on a dashboard WebSocket. One that fails sends an error; the others continue."""
 
     def __init__(
         self, services: Services, make_call: MakeCall, principal: Principal, outbox: Outbox, nursery: trio.Nursery

@@ -14,7 +14,7 @@ class AlertDelivery(TypedDict):
 
 
 class Alert(TypedDict):
-    """One alert."""
+    """An alert about a lasting problem, such as a node that is down or a full disk."""
 
     id: str  # The same in all messages about this alert
     code: str  # node-down, no-quorum, missing-copies, disk-full, app-failing, high-5xx, cron-failed or backup-failed

@@ -13,7 +13,7 @@ RunState = Literal["pending", "running", "succeeded", "failed", "skipped"]
 
 
 class AutoscaleSettings(TypedDict):
-    """The `autoscale` block of the current release. Targets are per replica."""
+    """The `autoscale` settings in an app's current manifest. Load targets are per replica."""
 
     min: int  # Lowest number of replicas; 0 lets the app stop while it is idle
     max: int  # Highest number of replicas
@@ -24,7 +24,7 @@ class AutoscaleSettings(TypedDict):
 
 
 class AutoscaleSignal(TypedDict):
-    """The recent average of one autoscaling signal."""
+    """The recent average of one load measure (requests, CPU or memory) by which an app autoscales."""
 
     name: Literal["requests", "cpu", "memory"]  # The signal
     value: float | None  # Requests in flight, or a percentage, per replica; null without measurements
@@ -42,7 +42,7 @@ class AutoscaleChange(TypedDict):
 
 
 class Autoscaler(TypedDict):
-    """The autoscaler's view of an app."""
+    """An app's autoscaling status: its measured load, and the recent changes of its replica count."""
 
     signals: list[AutoscaleSignal]  # Current signals; empty while the app is idle or the leader does not respond
     notes: list[str]  # Why the number of replicas stays as it is, one sentence each
@@ -88,7 +88,7 @@ class Sites(TypedDict):
 
 
 class SiteRecorded(TypedDict):
-    """The result of recording or forgetting a site."""
+    """The result of adding or deleting the mesh's record of a static site at a hosting provider."""
 
     app: str  # App name
     provider: str  # Provider name
@@ -106,7 +106,7 @@ class SiteLine(TypedDict):
 
 
 class SiteRemoved(TypedDict):
-    """The result of removing a site."""
+    """The result of removing a static site from a hosting provider."""
 
     name: str  # App name
     provider: str  # Provider name
@@ -196,7 +196,7 @@ class App(AppSummary):
 
 
 class PublishedApp(TypedDict):
-    """An app that exists only as sites at providers."""
+    """A static app that is published only at hosting providers, and does not run on the mesh's nodes."""
 
     name: str  # App name
     sites: list[Site]  # Sorted by provider
@@ -278,7 +278,7 @@ class RestartLine(TypedDict):
 
 
 class RemovalEffects(TypedDict):
-    """The things that go with a removed app, and the data that stays."""
+    """The resources that removing an app stops, deletes or revokes, and the data that is kept."""
 
     replicas: list[str]  # Ids of the replicas that are stopped
     releases: list[int]  # Releases that are deleted

@@ -13,13 +13,13 @@ class BackupRecord(TypedDict):
 
 
 class RecordRestored(TypedDict):
-    """The result of restoring one item."""
+    """The result of restoring one item of a backup, such as a secret or an app release."""
 
     warnings: list[str]  # Anything that the user must know or redo
 
 
 class RestoreTarget(TypedDict):
-    """The mesh as the target of a restore."""
+    """A mesh's readiness for restoring a backup: the data that it already holds, and any unfinished restore."""
 
     archive_id: str | None  # Backup whose restore has begun and not finished; null if there is none
     finished: list[str]  # Sections of that backup that are restored completely

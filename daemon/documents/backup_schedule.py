@@ -13,7 +13,7 @@ class BackupRun(TypedDict):
 
 
 class BackupSuccess(BackupRun):
-    """A run that wrote an archive."""
+    """A scheduled backup that succeeded and wrote an archive."""
 
     ended_at: str  # Its end
     location: str  # Path or URL of the archive
@@ -23,7 +23,7 @@ class BackupSuccess(BackupRun):
 
 
 class BackupFailure(TypedDict):
-    """A run that failed."""
+    """A scheduled backup that failed."""
 
     node: str  # Name of its node
     at: str  # Time of the failure

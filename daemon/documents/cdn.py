@@ -26,7 +26,7 @@ class PublicBuckets(TypedDict):
 
 
 class PurgeCounts(TypedDict):
-    """The purges that one node has made at one URL since it started."""
+    """Counts of the cache purges that one node has requested at one CDN URL since it started."""
 
     node: str  # Node name
     url: str  # The CDN's URL
@@ -41,7 +41,7 @@ class PurgeCounts(TypedDict):
 
 
 class BucketCdn(TypedDict):
-    """A bucket's CDN, with its purges summed over the nodes."""
+    """A bucket's CDN settings, with counts of cache purges summed over the nodes."""
 
     bucket: str  # Bucket name
     urls: list[str]  # The URLs at which the CDN serves the bucket; empty without a CDN
@@ -62,7 +62,7 @@ class BucketCdn(TypedDict):
 
 
 class PurgeResult(TypedDict):
-    """The outcome of a requested purge."""
+    """The outcome of a request to purge a bucket's objects from its CDN's cache."""
 
     bucket: str  # Bucket name
     purged: int  # Paths that this node purged meanwhile

@@ -41,7 +41,7 @@ class AppSecretsChanged(TypedDict):
 
 
 class SecretsDiscarded(TypedDict):
-    """The result of discarding pending values."""
+    """The result of discarding an app's pending secret values, given for a deploy that has not become stable."""
 
     app: str  # Name of the app
     discarded: list[str]  # Names of the secrets whose pending values were removed

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class DetectedKey(TypedDict):
-    """One key of a detected manifest."""
+    """One key of an app manifest that was guessed from a project's files, with its value and the reason."""
 
     key: str  # Manifest key
     value: str  # Its value, as YAML
@@ -14,7 +14,7 @@ class DetectedKey(TypedDict):
 
 
 class Detection(TypedDict):
-    """A manifest for a project, or the files that are needed to choose one."""
+    """An app manifest guessed from a project's files, or the list of files whose contents are still needed for that."""
 
     manifest: str | None  # Text of an app.yaml; null while `wanted` is not empty
     name: str  # App name

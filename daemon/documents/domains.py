@@ -19,7 +19,7 @@ class Certificate(TypedDict):
 
 
 class Domain(TypedDict):
-    """A public name of an app."""
+    """A domain name at which an app is served."""
 
     name: str  # Host name, in lowercase ASCII
     app: str  # App name
@@ -29,7 +29,7 @@ class Domain(TypedDict):
 
 
 class Domains(TypedDict):
-    """All public names."""
+    """The domain names of all apps."""
 
     domains: list[Domain]  # Sorted by name
     acme_directory: str | None  # The certificate authority in use; null while no node serves HTTPS

@@ -147,7 +147,7 @@ class HolderState(TypedDict):
 
 
 class GroupState(TypedDict):
-    """One Raft group of the object index, as seen from this node."""
+    """One of the Raft groups that store object metadata (the object index), as seen from this node."""
 
     group: int  # Group number, 1 to 16; a bucket's name determines its group
     leader: str | None  # Name of the leader; null if there is none, or if this non-voting node does not know it
@@ -158,7 +158,7 @@ class GroupState(TypedDict):
 
 
 class Groups(TypedDict):
-    """The index groups that have ever had a bucket."""
+    """The Raft groups for object metadata that hold a bucket, or once held one."""
 
     groups: list[GroupState]  # Sorted by number
 

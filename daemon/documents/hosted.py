@@ -16,7 +16,7 @@ class HostedVariables(TypedDict):
 
 
 class NodeSource(TypedDict):
-    """The code that a provider's service runs. Either `image` or `repo` is set."""
+    """The container image or Git repository that a node at a hosting provider runs. Either `image` or `repo` is set."""
 
     image: str  # Container image
     repo: str  # HTTPS URL of a public Git repository
@@ -24,7 +24,7 @@ class NodeSource(TypedDict):
 
 
 class NodeService(TypedDict):
-    """A service that `nodes add` created, or began to create, at a provider."""
+    """A container service that `nodes add` created, or began to create, at a hosting provider to run a node."""
 
     name: str  # Node name
     id: str  # Node id; it changes when an unfinished add deploys the service again
@@ -49,7 +49,7 @@ class NodeService(TypedDict):
 
 
 class NodeServices(TypedDict):
-    """The mesh's services at providers."""
+    """The container services that run this mesh's nodes at hosting providers."""
 
     services: list[NodeService]  # Sorted by node name
     sources: list[NodeSource]  # The last image and repository that a user chose, the newer one first
@@ -57,14 +57,14 @@ class NodeServices(TypedDict):
 
 
 class ServiceReserved(TypedDict):
-    """A recorded attempt at creating a service."""
+    """The record made before a node's container is created at a hosting provider, with its environment variables."""
 
     service: NodeService  # The record
     variables: dict[str, str]  # The service's variables; FREECLOUD_IDENTITY is shown only once
 
 
 class ServiceLock(TypedDict):
-    """The state of a client's request for a node's lock on services."""
+    """Whether a client got the lock that lets one command at a time create or delete services at hosting providers."""
 
     held: bool  # False while another client has the lock
 
@@ -77,7 +77,7 @@ class NodeAdded(NodeService):
 
 
 class NodeDeleted(TypedDict):
-    """The result of `nodes remove`, including its work at providers."""
+    """The result of `nodes remove`, including the containers that it deleted or updated at hosting providers."""
 
     name: str  # Node name
     id: str  # Node id

@@ -29,7 +29,7 @@ MetricName = Literal[
 
 
 class Series(TypedDict):
-    """The values of one metric for one combination of the labels named in `by`."""
+    """One metric's time series for one combination of the labels (such as node or app) that the query groups by."""
 
     name: MetricName  # Metric name
     node: str | None  # Node name; null unless grouped by node
@@ -49,7 +49,7 @@ class Metrics(TypedDict):
 
 
 class Load(TypedDict):
-    """The requests of the last seconds, and the CPU time. A figure is null if it was not measured."""
+    """The current CPU use, request rate and latency of a node, app or replica. Unmeasured values are null."""
 
     cpu_percent: float | None  # Of all cores for a node; of one core for an app or a replica
     requests_per_second: float | None  # For a node, the requests that its ingress received
@@ -59,7 +59,7 @@ class Load(TypedDict):
 
 
 class NodeUsage(Load):
-    """The current figures of one node."""
+    """The current resource use and request load of one node."""
 
     name: str  # Node name
     state: str  # State as seen from the responding node
@@ -72,7 +72,7 @@ class NodeUsage(Load):
 
 
 class ReplicaUsage(Load):
-    """The current figures of one replica."""
+    """The current resource use and request load of one app replica."""
 
     id: str  # Replica id
     node: str  # Name of its node
@@ -81,7 +81,7 @@ class ReplicaUsage(Load):
 
 
 class AppUsage(Load):
-    """The current figures of one app, summed over its replicas."""
+    """The current resource use and request load of one app, summed over its replicas."""
 
     name: str  # App name
     memory_bytes: float | None  # Anonymous and shared memory of its processes
@@ -91,7 +91,7 @@ class AppUsage(Load):
 
 
 class Top(TypedDict):
-    """The current figures of all nodes, apps and replicas."""
+    """The current resource use and request load of all nodes, apps and replicas."""
 
     at_s: float  # Unix time of the figures
     has_quorum: bool  # Whether the responding node knows a leader

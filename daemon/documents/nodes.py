@@ -37,7 +37,7 @@ class UnusedTransport(TypedDict):
 
 
 class NodeSleep(TypedDict):
-    """The sleep of a hosted node whose provider stops idle containers. The hours are estimates for this UTC month."""
+    """The sleep state of a node whose provider stops idle containers, and its estimated hours awake this UTC month."""
 
     state: Literal["awake", "asleep", "waking", "failed"]  # As seen from the responding node; failed: it did not wake
     since: str | None  # Start of this state (ISO 8601, UTC); null if the mesh has not recorded it
@@ -160,7 +160,7 @@ class NodeStory(TypedDict):
 
 
 class Invite(TypedDict):
-    """A new invite."""
+    """A newly created invite: the token with which another machine can join the mesh."""
 
     token: str  # Token for `freecloud join`, which is shown only once
     id: str  # Invite id

@@ -10,7 +10,7 @@ Action = Literal["add-node", "remove-node", "refresh-node", "check-login", "rota
 
 
 class TaskRequest(TypedDict):
-    """The request that started a task."""
+    """The request that started a task at a hosting provider, such as adding a node or rotating a token."""
 
     action: Action  # What the task does
     provider: NotRequired[str]  # Provider, for add-node, check-login, rotate, logout, allow and remove-site
@@ -27,7 +27,7 @@ class TaskRequest(TypedDict):
 
 
 class TaskResult(TypedDict):
-    """The result of a task that succeeded."""
+    """The result of a successful task at a hosting provider, such as adding a node."""
 
     summary: str  # One sentence
     name: str  # Node, site or account; may be empty
@@ -37,7 +37,7 @@ class TaskResult(TypedDict):
 
 
 class ProviderTask(TypedDict):
-    """A task at a hosting provider. The node remembers its latest tasks until it restarts."""
+    """A task at a hosting provider, such as adding a node. The node remembers its latest tasks until it restarts."""
 
     id: str  # Task id
     action: Action  # What the task does
@@ -54,7 +54,7 @@ class ProviderTask(TypedDict):
 
 
 class ProviderTasks(TypedDict):
-    """The latest tasks of this node."""
+    """The latest tasks that this node has started at hosting providers, such as adding a node."""
 
     tasks: list[ProviderTask]  # Newest first
 

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class RemoteKeeper(TypedDict):
-    """A node that can read a remote's credential."""
+    """A keeper: a node that can decrypt the credential of a remote (an external storage bucket) and so access it."""
 
     id: str  # Node id
     name: str  # Node name
@@ -15,7 +15,7 @@ class RemoteKeeper(TypedDict):
 
 
 class RemoteProgress(TypedDict):
-    """The active keeper's report. A count is null until a keeper has listed the remote."""
+    """The progress of copying file chunks to an external storage bucket. Counts are null until it has been listed."""
 
     state: str  # `ok`, `starting`, `copying`, or a problem, such as `full`, `paused`, `refused` or `keeper-down`
     warning: str | None  # The problem that `freecloud status` shows, if there is one
@@ -28,7 +28,7 @@ class RemoteProgress(TypedDict):
 
 
 class RemoteSettings(TypedDict):
-    """A remote as it was configured. It holds no secret."""
+    """The settings of a remote (an external storage bucket for extra copies of file chunks), without its credential."""
 
     name: str  # Name of the remote
     kind: str  # `s3`, `supabase` or `firebase`
@@ -42,19 +42,19 @@ class RemoteSettings(TypedDict):
 
 
 class Remote(RemoteSettings, RemoteProgress):
-    """A remote and its state."""
+    """A remote (an external storage bucket for extra copies of file chunks), with its settings and copying progress."""
 
     keepers: list[RemoteKeeper]  # In the order in which they take over
 
 
 class Remotes(TypedDict):
-    """All remotes."""
+    """All remotes: the external storage buckets that hold extra copies of file chunks."""
 
     remotes: list[Remote]  # Sorted by name
 
 
 class RemoteRemoved(TypedDict):
-    """A removed remote."""
+    """The result of removing a remote (an external storage bucket for extra copies of file chunks)."""
 
     name: str  # Name of the remote
     deleted_chunks: int | None  # Chunks that were deleted at the service; null if they were left there

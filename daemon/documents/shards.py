@@ -24,7 +24,7 @@ class ShardHolder(TypedDict):
 
 
 class Shard(TypedDict):
-    """One shard. All sharded tables use the same shards."""
+    """One shard of the SQL tables, with its state and placement. All sharded tables use the same set of shards."""
 
     number: int  # 0 to 1023; named shards have higher numbers
     name: str  # Name from a table's shard_map; empty for a numbered shard
@@ -37,7 +37,7 @@ class Shard(TypedDict):
 
 
 class ShardBuffer(TypedDict):
-    """Recent changes of all sharded tables. Every node stores them until the holders have copied them."""
+    """The size of recent writes to sharded tables, which every node buffers until they are copied into their shards."""
 
     rows: int  # Changed rows
     size_bytes: int  # Space in use
@@ -54,7 +54,7 @@ class Shards(TypedDict):
 
 
 class ShardPinned(TypedDict):
-    """The result of pinning or unpinning a named shard. The shard moves afterwards."""
+    """The result of pinning a named shard to chosen nodes or servers, or of unpinning it. Its data moves afterwards."""
 
     name: str  # Name of the shard
     pinned: list[str]  # Names of the holders that it is restricted to; empty if it is not pinned

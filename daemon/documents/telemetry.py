@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class ExportCounts(TypedDict):
-    """The items of one signal that one node has exported since it started."""
+    """Counts of the metrics, logs, traces or alerts that one node has exported to one destination since it started."""
 
     destination: str  # Destination name
     node: str  # Node name
@@ -22,7 +22,7 @@ class ExportCounts(TypedDict):
 
 
 class Destination(TypedDict):
-    """A destination, with its counts summed over the nodes."""
+    """An external service that receives telemetry, with its delivery counts summed over the nodes."""
 
     name: str  # Destination name
     kind: str  # otlp, influx, elastic, webhook, slack or alertmanager
@@ -40,14 +40,14 @@ class Destination(TypedDict):
 
 
 class Destinations(TypedDict):
-    """All destinations."""
+    """All external services to which the mesh sends metrics, logs, traces or alerts."""
 
     destinations: list[Destination]  # Sorted by name
     silent: list[str]  # Names of the nodes that did not respond; their counts are missing
 
 
 class DestinationChanged(TypedDict):
-    """An added or removed destination."""
+    """The result of adding or removing a telemetry destination."""
 
     name: str  # Destination name
     origin: str  # Scheme, host and port
@@ -56,7 +56,7 @@ class DestinationChanged(TypedDict):
 
 
 class ExportTest(TypedDict):
-    """The result of sending one test item."""
+    """The result of sending a test metric, log line, span or alert from one node to a telemetry destination."""
 
     destination: str  # Destination name
     node: str  # Name of the sending node
@@ -66,7 +66,7 @@ class ExportTest(TypedDict):
 
 
 class ExportTests(TypedDict):
-    """The results of a test from all trusted nodes."""
+    """The results of sending test data to telemetry destinations from all trusted nodes."""
 
     ok: bool  # Whether every node that responded succeeded
     results: list[ExportTest]  # Sorted by destination and node

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class VaultNode(TypedDict):
-    """A trusted node, which can be a keeper."""
+    """A trusted node and its public key. It can be made a keeper: a node that may decrypt a stored credential."""
 
     id: str  # Node id
     name: str  # Node name
@@ -38,7 +38,7 @@ class VaultLock(TypedDict):
 
 
 class VaultStatus(VaultLock):
-    """The vault, as far as it is readable while locked."""
+    """The status of the credential vault and the metadata of its entries, which can be read without unlocking it."""
 
     exists: bool  # Whether the mesh has a vault
     version: int  # Counts all changes of the vault
@@ -50,7 +50,7 @@ class VaultStatus(VaultLock):
 
 
 class VaultKey(TypedDict):
-    """The vault key, for commands on the node's own machine."""
+    """The key that decrypts the credential vault, for CLI commands on the node's own machine."""
 
     key: str  # In base64; empty while locked
     unlocked_by: str  # The API token that unlocked it; empty while locked, or if the local owner did

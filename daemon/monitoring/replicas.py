@@ -1,4 +1,4 @@
-"""Describes a replica by its assignment and the latest report of its node."""
+"""Describes an app replica for the API, from its placement in the cluster state and its node's latest report."""
 
 from __future__ import annotations
 

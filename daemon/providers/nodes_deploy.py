@@ -1,4 +1,4 @@
-"""Waiting for a deployment to bring its node into the mesh."""
+"""Waits until a hosting provider has deployed a new node's container and the node has connected to the mesh."""
 
 from __future__ import annotations
 

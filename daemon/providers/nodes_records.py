@@ -1,4 +1,7 @@
-"""The mesh's records of services, as a client sees them, and the login that each belongs to."""
+"""Reads, through the API, the mesh's records of the container services that run its nodes at hosting providers.
+
+It also checks that the current provider login is for the workspace that has the service.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ LOCK_WAIT_S = 630.0
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The workspace that a session acts in."""
+    """The workspace (team or organization) at a hosting provider in which a login creates and finds services."""
 
     workspace: str
     label: str

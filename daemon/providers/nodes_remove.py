@@ -1,4 +1,4 @@
-"""Removing a node together with its service, and giving a service the current list of trusted nodes."""
+"""Removes a node and its container at a hosting provider, and updates such containers' lists of trusted nodes."""
 
 from __future__ import annotations
 

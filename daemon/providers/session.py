@@ -1,4 +1,4 @@
-"""A provider's adapter, together with the credential that it uses."""
+"""An authenticated API client for one hosting provider, with its workspace and whether its token is in the vault."""
 
 from __future__ import annotations
 

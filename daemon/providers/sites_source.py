@@ -1,4 +1,4 @@
-"""A static app's manifest and files, read by the same code that a node uses."""
+"""Parses a static app's manifest and unpacks its files for publishing at a provider, with the code that nodes use."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class _Opened:
-    """An entry that was verified and decrypted."""
+    """A credential vault entry that was verified and decrypted."""
 
     encrypted: EncryptedEntry
     plaintext: bytes  # may have fields that this version does not know
@@ -64,7 +64,9 @@ class _Opened:
 
 
 class Vault:
-    """The vault, opened by its owner or by a keeper. Every call asks the node for the newest state.
+    """Reads and writes the encrypted provider credentials (the vault), fetching the newest state on every call.
+
+    It is opened by the vault's owner, or by a keeper: a node that the owner has allowed to decrypt certain entries.
 
     A damaged entry raises DamagedError with the code `vault.damaged`. `revision` still works for it, and with that
     the owner can `write` or `delete` it.

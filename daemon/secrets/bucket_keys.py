@@ -48,7 +48,7 @@ def reseal(sealed: SealedSecrets, record: SecretRecord) -> SecretRecord | None:
 
 
 class SealedBucketKeys:
-    """Implements `storage.objects.bucket_keys.BucketKeys` with encrypted secrets in the cluster state."""
+    """Stores and looks up the encryption keys of buckets, as encrypted secrets in the cluster state."""
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets) -> None:
         self._ledger = ledger

@@ -18,7 +18,7 @@ def _seconds_since_boot() -> float:
 
 
 class UnlockedKey:
-    """Holds the key until `forget`, until its time is over, or until the vault's header changes.
+    """Holds the credential vault's key in memory until it expires, `forget` is called, or the vault's header changes.
 
     Args:
         header: Returns the vault's current header.

@@ -1,4 +1,4 @@
-"""Attaches and detaches instances.
+"""Attaches external PostgreSQL servers ("instances") to the mesh, and detaches them.
 
 An instance is a catalog record and a secret, which are separate log entries. The record is created first and removed
 last, so an interrupted change leaves a listed instance that `db detach` can remove, and never a hidden password.

@@ -1,4 +1,4 @@
-"""Tries a URL with a real login before it is attached."""
+"""Tests an external PostgreSQL server's connection URL by logging in, before the server is attached to the mesh."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CAN_CREATE = "BEGIN; CREATE SCHEMA freecloud_attach_check; ROLLBACK"
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The findings of a successful login."""
+    """The result of a successful test login to an external PostgreSQL server: its version, and any warnings."""
 
     version: str
     warnings: tuple[str, ...]

@@ -19,7 +19,10 @@ LOOK_S, BUSY_S_MAX = 0.05, 10.0
 
 
 class Instances:
-    """Reads the attached servers from local state. `daemon.sql.attaching`, imported on first use, changes them."""
+    """Reads the external PostgreSQL servers that are attached to the mesh from this node's local state.
+
+    `daemon.sql.attaching`, imported on first use, adds and removes them.
+    """
 
     def __init__(self, ledger: Ledger, store: SqlitePart[StoreTables], sealed: SealedSecrets) -> None:
         self._ledger, self.store, self.sealed = ledger, store, sealed

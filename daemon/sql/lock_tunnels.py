@@ -56,14 +56,14 @@ RECEIVED_BYTES_MAX = 64 * 1024
 @CARRIED.message("locks.carried")
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """One length-prefixed message in a lock tunnel, with its sender's applied log index."""
+    """A length-prefixed SQL lock message between a follower and the leader, with its sender's applied Raft index."""
 
     applied: int  # by its sender
     payload: bytes
 
 
 class _End:
-    """This node's end of a tunnel, which may not be open yet."""
+    """This node's end of a stream of SQL lock messages to another node. It buffers them until the stream is open."""
 
     def __init__(self, number: int) -> None:
         self.number = number

@@ -1,7 +1,8 @@
-"""A trusted node's end of the database tunnel from hosted nodes (`daemon.sql.untrusted_tunnel`).
+"""Relays SQL connections from apps on hosted nodes (untrusted containers at providers) to this node's database.
 
-A hosted node may log in only as the role of an app that is assigned to it. The tunnel leads to the SQL port by TCP,
-never to the Unix socket, so the database still asks for that role's password.
+`daemon.sql.untrusted_tunnel` is the other end. A hosted node may log in only as the role of an app that is assigned to
+it. The tunnel leads to the SQL port by TCP, never to the Unix socket, so the database still asks for that role's
+password.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ def user_in(packet: bytes) -> str:
 
 
 class _Session:
-    """The database's side of one session. It notes the session's cancel key as the login passes through."""
+    """The connection to the local SQL port for one tunnelled client. It records the PostgreSQL cancel key at login."""
 
     def __init__(self) -> None:
         self.key = b""
@@ -93,7 +94,7 @@ class _Session:
 
 
 class TunnelServer:
-    """Answers database tunnels.
+    """Accepts SQL connections tunnelled from nodes at hosting providers, and relays them to this node's SQL port.
 
     Args:
         listener: This node's SQL port.

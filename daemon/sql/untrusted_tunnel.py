@@ -51,7 +51,10 @@ CANCEL_REQUEST = struct.pack("!ii", 16, 80877102)
 
 
 class UntrustedTunnel:
-    """Serves the port in replicas' DATABASE_URL. Replicas outlive the daemon, so a restart binds the same port."""
+    """Listens on the loopback port in local apps' DATABASE_URL, and tunnels each connection to a trusted node.
+
+    App replicas outlive the daemon, so a restarted daemon binds the same port.
+    """
 
     def __init__(self, peers: Peers, home: Home) -> None:
         self._peers = peers

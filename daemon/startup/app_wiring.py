@@ -87,7 +87,7 @@ READMISSION_S = 10.0
 
 
 class AppServices:
-    """The app, file, SQL and API services of one boot. They are idle until `start_apps` and `start_api` are called."""
+    """A running node's app, file, SQL and API services. They are idle until `start_apps` and `start_api` are called."""
 
     def __init__(self, mesh: MeshComponents, confinement: Confinement) -> None:
         self._mesh = mesh

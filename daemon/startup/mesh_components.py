@@ -30,7 +30,7 @@ from query.store.tables import StoreTables
 
 @dataclass(frozen=True, slots=True)
 class MeshComponents:
-    """The networking, gossip and Raft components of one boot, which `Node` passes to `AppServices`."""
+    """A running node's networking, gossip and Raft components, on which its app, file, SQL and API services build."""
 
     config: Config
     home: Home

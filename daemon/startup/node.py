@@ -78,7 +78,7 @@ FOUND_S = 10.0
 
 
 class Node:
-    """One boot of a trusted node, with all of its components.
+    """One run of a trusted node, from start to shutdown, with all of its components.
 
     Args:
         story: A notice for the user that explains why the node restarted itself, or "".

@@ -64,7 +64,7 @@ HERE = (MemberState.ALIVE, MemberState.SUSPECT)
 
 
 class StorageServices:
-    """The file storage components of one boot, from chunk replication to repair and garbage collection."""
+    """A running node's file storage components, from chunk replication to repair and garbage collection."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The three shapes of an answer: one JSON document, one a line as things happen, or the bytes of an object."""
+"""The API's three kinds of HTTP response: one JSON document, streamed JSON lines, or a stored object's bytes."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ Allow = Callable[[], Awaitable[None]]
 
 
 class Lines(Response, Generic[D]):
-    """One JSON document a line, as `produce` emits them.
+    """An HTTP response that streams one JSON document per line, as the callback `produce` emits them.
 
-    Not an async generator: `produce` may hold nurseries and scopes, which must not be held across a yield. It is
-    cancelled when the caller goes away. An error after the first byte is a last line {"problem": …}. Given as a lambda
-    it is held to D; mypy does not look into a `functools.partial`.
+    `produce` is not an async generator, because it may hold nurseries and cancel scopes, which must not span a yield.
+    It is cancelled when the client disconnects. An error after the first byte becomes a last line {"problem": …}. Pass
+    it as a lambda, so that mypy checks its documents against D; mypy does not check a `functools.partial`.
 
-    `allow` is asked before each line, for an answer may last longer than the right to it; it raises when that ends.
-    `failed` is told of the error that ended it.
+    `allow` is called before each line and raises if the client is no longer authorized, because a stream can outlast
+    its token. `failed` is called with the error that ended the stream.
     """
 
     media_type = LINES
@@ -104,14 +104,15 @@ Give = Callable[[bytes | memoryview], Awaitable[None]]
 
 
 class Content(Response):
-    """The contents of an object, as `read` emits them; an answer to HEAD, or without `read`, has none.
+    """An HTTP response that streams a stored object's bytes, as the callback `read` emits them.
 
-    The status is told with the first bytes, so that an object that cannot be read is a problem like any other. What
-    fails later breaks the connection off, for a client would take less than it was told for all.
+    It has no body for HEAD, or without `read`. Without a Content-Length header, it ends when `read` returns.
 
-    Without a Content-Length among the headers the answer ends when `read` does.
+    The status is sent with the first bytes, so an unreadable object gets a normal error response. A later failure
+    aborts the connection, so that the client does not mistake a partial body for the whole object.
 
-    `allow` and `failed` as with `Lines`.
+    `allow` is called before each write and raises if the client is no longer authorized. `failed` is called with the
+    error that ended the response.
     """
 
     allow: Allow | None = None

@@ -9,7 +9,7 @@ from mesh.http.asgi import Receive, Send
 
 
 class Meter:
-    """Notes the status and the sizes of both bodies."""
+    """Wraps ASGI `receive` and `send` to record the HTTP status and the sizes of the request and response bodies."""
 
     def __init__(self, receive: Receive, send: Send) -> None:
         self._receive, self._send = receive, send

@@ -51,7 +51,10 @@ class Temporary:
 
 
 class SignIns:
-    """The codes, nonces and access tokens of one start of one node. Only authenticated callers make it grow."""
+    """A node's in-memory one-time codes, nonces and access tokens for signing browsers in to the dashboard.
+
+    Only authenticated callers can add entries.
+    """
 
     def __init__(self) -> None:
         self._nonce_key = secrets.token_bytes(32)

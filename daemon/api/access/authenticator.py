@@ -18,7 +18,7 @@ from mesh.loop.clock import boottime
 
 
 class Authenticator:
-    """The checks that one node applies to requests over TCP."""
+    """Authenticates API requests that arrive over TCP by their bearer tokens, and throttles repeated failures."""
 
     def __init__(self, services: Services) -> None:
         self._services = services

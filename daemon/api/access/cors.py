@@ -1,4 +1,7 @@
-"""CORS for a dashboard that another node served. `Origins` decides who gets it; no response allows credentials."""
+"""CORS headers that let a dashboard page loaded from another node call this node's API.
+
+`daemon.api.access.origins.Origins` decides which origins get them. No response allows credentials.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Works out the API origins of the mesh's members from their gossip records. It does no I/O."""
+"""Derives the web origins (scheme, host, port) of the members' APIs from gossip, for the Origin check. No I/O."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ class _Addresses:
 
 
 class MemberOrigins:
-    """The API origins of the members, including those that are down or were removed recently."""
+    """The web origins of the members' APIs, from which browsers may call this node.
+
+    Members that are down or were removed recently still count.
+    """
 
     def __init__(self) -> None:
         self._members: dict[NodeId, _Addresses] = {}

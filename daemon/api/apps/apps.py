@@ -1,4 +1,4 @@
-"""Routes that list, check, plan, scale, roll back, remove and explain apps, and take their source."""
+"""Routes that list, check, plan, scale, roll back, remove and explain apps, and receive their source archives."""
 
 from __future__ import annotations
 

@@ -139,7 +139,7 @@ async def follow(services: Services, name: str, release: int, emit: Emit[DeployL
 
 
 class _Rollout:
-    """One release, followed for one client."""
+    """Watches the rollout of an app's new release, and streams its progress and output to the deploying client."""
 
     def __init__(
         self, services: Services, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery

@@ -1,4 +1,4 @@
-"""Domains: list, add and remove them, and check those of a manifest."""
+"""Routes that list, add and remove apps' domain names, and the check that a manifest claims no other app's domain."""
 
 from __future__ import annotations
 

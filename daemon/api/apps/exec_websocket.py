@@ -161,7 +161,7 @@ def _parse(text: str, expected: dict[str, Any]) -> dict[str, Any]:
 
 
 class _Client:
-    """The WebSocket. No data passes after the client's token has been revoked or has expired."""
+    """The WebSocket to an `apps exec` client. No data passes after its API token has been revoked or has expired."""
 
     def __init__(self, allow: Allow, receive: Receive, send: Send) -> None:
         self._allow = allow

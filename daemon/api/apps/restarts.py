@@ -17,7 +17,7 @@ from scheduler.planning.rollout import CANNOT_START, wanted
 
 
 class _Progress:
-    """The progress of a restart, as seen from this node."""
+    """A snapshot of an app's restart as this node sees it: how many replacement replicas are healthy so far."""
 
     def __init__(self, services: Services, name: str, index: int) -> None:
         state = services.ledger.state

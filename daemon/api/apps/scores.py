@@ -1,4 +1,7 @@
-"""The part of `apps why` that explains load balancing: each replica's score, and the next move."""
+"""Explains load balancing for `freecloud apps why`.
+
+It gives the score by which requests are routed to each replica, and any replica move that would spread the app better.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`GET /v1/groups`: lists the object index's Raft groups from memory, without waking one or opening a file."""
+"""`GET /v1/groups`: lists the Raft groups that hold the file store's object metadata.
+
+It answers from memory, without waking an idle group or opening a file.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Links as the API shows them: one node's view of a peer, and the merged reports of both ends."""
+"""Describes node-to-node connections for the API, from one node's report or by merging the reports of both ends."""
 
 from __future__ import annotations
 

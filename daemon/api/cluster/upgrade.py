@@ -1,4 +1,4 @@
-"""The progress of a rolling upgrade, from the feature level that each member has reported."""
+"""Describes a rolling upgrade's progress from the feature level (format version) that each member supports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The route that wakes a hosted node."""
+"""The route that wakes a node whose container at a hosting provider sleeps while idle."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The routes for buckets, objects, shares, S3 keys, CDNs and remotes."""
+"""The API routes for buckets, objects, share links, S3 keys, CDNs and external storage buckets (remotes)."""

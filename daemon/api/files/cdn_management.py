@@ -1,4 +1,4 @@
-"""Setting, showing and removing a bucket's CDN, and purges on request."""
+"""Sets, shows and removes the CDN in front of a bucket, and purges its cache when a user requests that."""
 
 from __future__ import annotations
 

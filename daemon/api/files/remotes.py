@@ -1,6 +1,7 @@
-"""The API routes for remotes. The code behind them is imported at the first request.
+"""The API routes for remotes: external storage buckets that hold extra copies of file chunks.
 
-No route takes a credential: the client tests it, and stores it in the vault before it adds the remote.
+Their code is imported at the first request. No route takes the storage service's credential: the client tests it, and
+stores it in the credential vault before it adds the remote.
 """
 
 from __future__ import annotations

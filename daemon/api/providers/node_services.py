@@ -1,4 +1,7 @@
-"""The mesh's records of its services at providers. `daemon.providers.nodes` calls the providers and these routes."""
+"""Routes for the mesh's records of the container services that run its nodes at hosting providers.
+
+The client, `daemon.providers.nodes`, calls the provider itself and records each step through these routes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tasks at hosting providers, which this node runs while its vault is unlocked."""
+"""Routes that start, show and cancel tasks at hosting providers, such as adding a node or rotating a token.
+
+This node runs such tasks only while the vault of provider credentials is unlocked on it.
+"""
 
 from __future__ import annotations
 

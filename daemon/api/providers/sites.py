@@ -1,4 +1,4 @@
-"""Routes for the mesh's records of sites at hosting providers. They never contact a provider."""
+"""Routes that record which static apps are published as sites at hosting providers. They never contact a provider."""
 
 from __future__ import annotations
 

@@ -60,7 +60,10 @@ async def query(call: Call) -> Lines[QueryResult] | Content:
 
 
 class _BrowserLines(Lines[QueryResult]):
-    """Sends the response headers at once, so that a page can tell a long statement from an unresponsive node."""
+    """A SQL result streamed to a browser as JSON lines.
+
+    The headers are sent at once, so that the page can distinguish a long statement from an unresponsive node.
+    """
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_promptly(message: MutableMapping[str, Any]) -> None:

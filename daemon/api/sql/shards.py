@@ -1,4 +1,7 @@
-"""`/v1/db/shards`: describe, pin and forget the shards of SQL tables. The handlers import their code on use."""
+"""`/v1/db/shards`: describe SQL table shards, pin one to chosen nodes or servers, and give up lost ones.
+
+The handlers import their code on first use.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The autoscaler's view of an app, for `apps show` and `apps why`."""
+"""Reports an app's autoscaling settings, load and recent scaling decisions, for `apps show` and `apps why`."""
 
 from __future__ import annotations
 

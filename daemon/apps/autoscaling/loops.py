@@ -1,4 +1,4 @@
-"""The two loops of autoscaling: every trusted node reports its load, and the leader runs the rule."""
+"""The two autoscaling loops: each trusted node reports its apps' load, and the Raft leader adjusts replica counts."""
 
 from __future__ import annotations
 

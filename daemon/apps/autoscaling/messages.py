@@ -1,4 +1,4 @@
-"""The calls with which trusted nodes report load to the leader and read its view of an app."""
+"""The RPCs with which trusted nodes report app load to the Raft leader and read an app's autoscaling status."""
 
 from __future__ import annotations
 

@@ -25,7 +25,10 @@ ENVELOPE = Codec()
 @ENVELOPE.message("autoscale.envelope")
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """An encoded message of `daemon.apps.autoscaling.messages`, which a node without autoscaled apps need not load."""
+    """Wraps an autoscaling RPC message as opaque bytes.
+
+    A node without autoscaled apps thus need not import the message types in `daemon.apps.autoscaling.messages`.
+    """
 
     payload: bytes
 

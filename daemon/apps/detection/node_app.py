@@ -29,7 +29,7 @@ _PATH = re.compile(r"\w[\w.@-]*(/\w[\w.@-]*)*", re.ASCII)
 
 
 class Builder(NamedTuple):
-    """A tool whose build is a folder of static files."""
+    """A front-end build tool, and the folder in which it puts the static site that it builds."""
 
     title: str
     root: str
@@ -59,7 +59,7 @@ RENDERERS = {
 
 
 class Package(NamedTuple):
-    """The parts of package.json that matter here."""
+    """The fields of package.json that show how to run a Node.js project: scripts, dependency names and `main`."""
 
     scripts: dict[str, str]
     names: frozenset[str]  # of dependencies and devDependencies

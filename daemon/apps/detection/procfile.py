@@ -16,7 +16,7 @@ _EXAMPLE = "for example, `web: gunicorn app:app`"
 
 
 class Process(NamedTuple):
-    """One process type."""
+    """One entry of a Procfile: its command and its line number."""
 
     command: str
     line: int

@@ -1,4 +1,4 @@
-"""The input and the working state of a detection: the project's files, and the manifest keys chosen so far."""
+"""The data used to guess an app manifest from source code: the project's files, and the keys chosen so far."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Value = str | bool | dict[str, str]
 
 
 class TextsNeeded(Exception):
-    """Detection cannot go on without the content of these files."""
+    """Raised when guessing a project's app manifest needs the contents of more files, which `paths` lists."""
 
     def __init__(self, paths: list[str]) -> None:
         super().__init__(", ".join(paths))
@@ -30,7 +30,7 @@ class TextsNeeded(Exception):
 
 
 class Project:
-    """The files of a project.
+    """The files of a user's source project, from which its app manifest is guessed.
 
     Args:
         paths: Relative to the project's folder, with forward slashes.
@@ -61,14 +61,14 @@ class Project:
 
 
 class Choice(NamedTuple):
-    """The value of one manifest key, and the reason for it."""
+    """The value guessed for one key of an app manifest, with the reason to show the user."""
 
     value: Value
     reason: str
 
 
 class Draft:
-    """A manifest under construction.
+    """An app manifest (app.yaml) that is being guessed from a project's files, key by key.
 
     Args:
         command: The start command, if a Procfile gives one.

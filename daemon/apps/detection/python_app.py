@@ -37,7 +37,7 @@ LISTEN = "--host 127.0.0.1 --port $PORT"
 
 
 class Entry(NamedTuple):
-    """The place in the source that creates a web app."""
+    """A Python web app's entry point: the file, and the variable or factory function that gives the app object."""
 
     path: str
     name: str  # of the variable or the function

@@ -52,7 +52,7 @@ def memory_file(content: bytes) -> Iterator[str]:
 
 
 class Certificates:
-    """This node's view of the mesh's certificates."""
+    """Decrypts the HTTPS certificates of apps' domains from the cluster state, and builds TLS contexts from them."""
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets) -> None:
         self._ledger = ledger

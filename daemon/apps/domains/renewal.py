@@ -1,6 +1,6 @@
-"""Which certificate the leader orders next, and when. No I/O.
+"""Decides which HTTPS certificate the Raft leader orders next by ACME, and when. No I/O.
 
-All of the state is in the ledger, so a new leader makes the same decisions as the old one would have. An attempt is
+All of the state is Raft-replicated, so a new leader makes the same decisions as the old one would have. An attempt is
 recorded before the certificate authority is contacted, and counts even if its leader dies.
 
 Source: Let's Encrypt allows 5 failed validations per name and hour, and 300 new orders per account in 3 hours.
@@ -49,7 +49,7 @@ class Authority:
 
 @dataclass(frozen=True, slots=True)
 class Issued:
-    """The public facts of a stored certificate."""
+    """The non-secret metadata of an issued HTTPS certificate: its ACME directory URL and its validity period."""
 
     directory: str
     not_before_ms: int
@@ -62,7 +62,10 @@ class Issued:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The leader's next actions. Without a change in the ledger, nothing else is due before `wake_ms`."""
+    """The Raft leader's next steps for HTTPS certificates: which ACME order to begin, and which records to delete.
+
+    Unless the cluster state changes, nothing else is due before `wake_ms`.
+    """
 
     drop_orders: tuple[DropOrder, ...]
     drop_certificates: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Domains on a running node: keep the ingress's names current and, on the leader, the records and certificates."""
+"""Keeps the reverse proxy's host names for apps current and, on the leader, the domain records and certificates."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ CATCHING_UP_MAX = 16
 
 
 class Domains:
-    """One node's part in serving public names.
+    """Keeps this node's reverse proxy supplied with apps' domain names. On the leader it also orders certificates.
 
     Args:
         addresses: Where this node listens.
-        publish: Gives the ingress its names.
+        publish: Passes the current domain names to the reverse proxy.
         note: Adds an event.
-        is_gateway: Whether this node is one. It then presents no certificate of a private app.
+        is_gateway: Whether this node has a public URL. It then presents no certificate of a private app.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Setting, showing and removing the schedule, for the API."""
+"""Sets, shows and removes the mesh's backup schedule, for the API."""
 
 from __future__ import annotations
 

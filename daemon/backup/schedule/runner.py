@@ -1,4 +1,4 @@
-"""Runs the `Timer` on a node: proposes its changes, and makes the backups that this node has claimed."""
+"""Runs scheduled backups on a node: claims a due run through Raft, makes the backup, and records the result."""
 
 from __future__ import annotations
 

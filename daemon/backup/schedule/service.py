@@ -25,7 +25,11 @@ BACKUP = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
 @BACKUP.message("backup.check")
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Asks a node to test a destination. If the node can write there, it returns a folder's marker as `schedule`."""
+    """An RPC request that a node test whether it can write to a backup schedule's destination.
+
+    The reply has the same type. Its `schedule` field then names the marker file, if any, that identifies the
+    destination folder.
+    """
 
     schedule: str  # in JSON
 

@@ -1,4 +1,7 @@
-"""The schedule in the cluster state. It is a hidden secret, so key rotation covers it like any other."""
+"""Reads and writes the backup schedule in the cluster state.
+
+It is stored as an internal secret (encrypted, and not listed to users), so key rotation covers it like any other.
+"""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ class _Entry:
 
 
 class AddressBook:
-    """Calls `publish` with a member's addresses, in the order to try them, whenever they change.
+    """Tracks the addresses at which to dial each member, and passes them, best first, to `publish` on each change.
 
     Args:
         learned: The TCP address that each member last gave in its hello or gossip record. The caller keeps it when

@@ -1,4 +1,4 @@
-"""Keeps a service's daemon waiting for an address that appears late, such as that of a VPN or of Wi-Fi.
+"""Makes a daemon under a service manager wait for a listening address that appears late, as with a VPN or Wi-Fi.
 
 The daemon cannot leave the retries to systemd, which does not restart it after a usage error and limits its starts.
 """

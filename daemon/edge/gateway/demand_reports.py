@@ -1,7 +1,8 @@
-"""An untrusted gateway's reports of the requests that no trusted node sees: those it holds, or serves itself.
+"""Reports app load from an untrusted gateway (a node with a public URL) to a trusted node, for autoscaling.
 
-The trusted node adds them to its own demand. It accepts them only for public apps, to which the gateway could send as
-many real requests.
+A report covers the requests that no trusted node sees: those that wait at the gateway or that it serves itself. The
+trusted node adds them to its own counts. It accepts them only for public apps, to which the gateway could send as many
+real requests.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The paths under `/.freecloud/` on a gateway's ingress port: links, joins through the gateway, and the health check.
+"""Serves `/.freecloud/` on a gateway (a node with a public URL): connections from nodes, joins and a health check.
 
-A connection that becomes a link leaves the HTTP server's limits, and the mesh's handshake budget bounds it instead.
+A connection that is upgraded to a node-to-node link no longer counts against the HTTP server's limits; the mesh's limit
+on handshakes bounds it instead.
 """
 
 from __future__ import annotations
@@ -35,14 +36,14 @@ CLOSE_S = 1.0
 
 
 class LinkAcceptor(Protocol):
-    """The part of `Peers` that a gateway uses."""
+    """The interface through which a public gateway hands incoming node connections and join requests to the mesh."""
 
     async def accept(self, stream: Stream, source: str, transport: Transport) -> None: ...
     async def open_join_stream(self, node_id: NodeId) -> Stream: ...
 
 
 class GatewayEndpoints:
-    """Handles the requests for a gateway's own paths.
+    """Handles `/.freecloud/` requests on a node with a public URL: connections from nodes, joins and health checks.
 
     Args:
         is_behind_edge: Whether TLS ends at a proxy in front of this node.

@@ -1,4 +1,4 @@
-"""A gateway's ingress settings, and the notices that `freecloud up` prints about them."""
+"""The reverse-proxy settings of a gateway (a node with a public URL), and `freecloud up`'s notices about them."""
 
 from __future__ import annotations
 

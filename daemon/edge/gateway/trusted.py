@@ -1,6 +1,7 @@
-"""Builds a trusted node's ingress, which also serves the requests that untrusted gateways forward.
+"""Builds a trusted node's ingress (the reverse proxy for apps).
 
-If the node has a public URL, its ingress is itself a gateway.
+It also serves the requests that untrusted gateways (nodes with a public URL) forward. If this node has a public URL, it
+is itself a gateway.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The ingress of an untrusted gateway. Only a node with a public URL imports this module."""
+"""The reverse proxy for apps on an untrusted node that has a public URL. Other nodes do not import this module."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ from scheduler.ingress.untrusted import (
 
 
 class UntrustedGateway:
-    """Accepts links, serves public apps from this node's replicas, and passes other requests to trusted nodes.
+    """The HTTP front end of an untrusted node that has a public URL.
+
+    It accepts connections from other nodes, serves public apps from local replicas, and forwards other requests to
+    trusted nodes.
 
     Args:
         may_sleep: Whether this node sleeps while it is idle, so that a visitor brings its links back.

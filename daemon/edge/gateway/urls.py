@@ -1,4 +1,4 @@
-"""The public URLs of the mesh's gateways and of the apps that they serve, as the ledger has them. No I/O."""
+"""Derives from the cluster state the URLs of the mesh's public gateway nodes and of the apps they serve. No I/O."""
 
 from __future__ import annotations
 

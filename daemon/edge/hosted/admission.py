@@ -1,4 +1,4 @@
-"""A trusted node's part in adding a hosted node: making its key, admitting it, and writing its variables."""
+"""Adds a node that runs in a provider's container: creates its key, admits it and builds its environment variables."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ HOSTED_LABEL = ("hosted", "true")
 
 @dataclass(frozen=True, slots=True)
 class NewHostedNode:
-    """A request to add a hosted node."""
+    """A request to add a hosted node: an untrusted member that runs in a hosting provider's container."""
 
     provider: str
     url: str

@@ -1,4 +1,4 @@
-"""The ways in which a running hosted node differs from other untrusted nodes."""
+"""Extra behaviour of a node in a provider's container: reporting its initial peers, and yielding to a replacement."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from mesh.rpc.server import Caller, RpcServer
 
 
 class Hosting:
-    """Reports the member list that this container started with, and stops dialling once another one replaces it."""
+    """The extra behaviour of a node that runs in a hosting provider's container.
+
+    It reports which trusted members it was configured with, and stops dialling them once another container has
+    connected as the same node.
+    """
 
     def __init__(self, home: Home, server: RpcServer) -> None:
         listed = decode_members("".join(NameListFile(home.root / LIST_FILE).read()))

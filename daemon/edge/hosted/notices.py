@@ -1,4 +1,4 @@
-"""Warnings about hosted nodes, for `status` and `nodes remove`."""
+"""Warnings for `status` and `nodes remove` about nodes at hosting providers, such as one that never connected."""
 
 from __future__ import annotations
 

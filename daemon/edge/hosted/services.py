@@ -1,4 +1,7 @@
-"""A trusted node's part in creating and deleting a provider's service: the key, the record and the admission."""
+"""Records a node's container service before it is created at a hosting provider, and admits the node afterwards.
+
+It runs on a trusted node, which also generates the new node's key.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Starting a hosted node: its settings and its state directory come from two environment variables."""
+"""Starts a node in a hosting provider's container.
+
+Its settings and state directory are built from the environment variables FREECLOUD_IDENTITY and FREECLOUD_MEMBERS.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,10 @@ URL_VARIABLES = {
 
 @dataclass(frozen=True, slots=True)
 class HostedStart:
-    """The content of both variables."""
+    """The identity and the list of trusted peers with which a node starts in a hosting provider's container.
+
+    They are decoded from the environment variables FREECLOUD_IDENTITY and FREECLOUD_MEMBERS.
+    """
 
     identity: HostedIdentity = field(repr=False)
     listed: MemberList

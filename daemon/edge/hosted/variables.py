@@ -1,4 +1,4 @@
-"""The format of FREECLOUD_IDENTITY and FREECLOUD_MEMBERS.
+"""Encodes FREECLOUD_IDENTITY and FREECLOUD_MEMBERS, which give a node in a container its private key and its peers.
 
 Each value is a prefix and unpadded base64url of a message with a checksum, so it needs no quoting anywhere. No error
 quotes a value, because either variable may hold the key by mistake.
@@ -40,7 +40,7 @@ VARIABLES = Codec(Limits(total_bytes_max=64 * 1024, text_bytes_max=512, bytes_ma
 @VARIABLES.message("i")
 @dataclass(frozen=True, slots=True)
 class HostedIdentity:
-    """The content of FREECLOUD_IDENTITY."""
+    """The private key, mesh id, name, zone and URL of a node at a hosting provider, passed in FREECLOUD_IDENTITY."""
 
     seed: bytes = field(repr=False)  # the private key; the certificate is derived from it
     mesh_id: MeshId
@@ -70,7 +70,10 @@ class ListedMember:
 @VARIABLES.message("m")
 @dataclass(frozen=True, slots=True)
 class MemberList:
-    """The content of FREECLOUD_MEMBERS, which is not secret and suits every hosted node of its mesh."""
+    """The trusted members' certificates and addresses, passed to a node at a hosting provider in FREECLOUD_MEMBERS.
+
+    The list is not secret, and the same value works for every such node of the mesh.
+    """
 
     mesh_prefix: str
     epoch: int

@@ -1,4 +1,4 @@
-"""The RPC method through which trusted nodes learn whether a hosted node is idle. It is long-polled, like reports."""
+"""The long-polled RPC through which trusted nodes learn whether a node at a hosting provider is idle."""
 
 from __future__ import annotations
 

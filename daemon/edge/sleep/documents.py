@@ -1,4 +1,4 @@
-"""Sleep as users see it: a node's hours and state, and the warnings of `status`."""
+"""Describes nodes whose provider stops idle containers, for the API: sleep state, hours awake, and warnings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Runs `Idleness` on a hosted node: samples its work, answers trusted nodes, and stops dialling while it is idle."""
+"""Detects on a node at a hosting provider that it is idle, so that the provider can stop its container.
+
+It samples the node's activity, reports it to trusted nodes, and stops dialling them while the node is idle.
+"""
 
 from __future__ import annotations
 

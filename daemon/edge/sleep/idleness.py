@@ -1,4 +1,7 @@
-"""Decides when a hosted node is idle, and when it asks through its log for a trusted node to connect. No I/O."""
+"""Decides when a node at a hosting provider is idle, and when it needs a trusted node to connect to it. No I/O.
+
+It requests that connection by printing a log line, which a trusted node reads through the provider.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ CALL_S, CALL_EVERY_S = 180.0, 5.0
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """One sample of the node's work. The counters only have to differ after work was done."""
+    """A sample of a node's activity (requests, tasks, relaying), used to decide whether it is idle and may sleep.
+
+    Only a change of a counter between samples matters, not its value.
+    """
 
     visits: int = 0  # requests and joins since the start
     has_visitor: bool = False

@@ -1,4 +1,7 @@
-"""Runs a `Waker` for each hosted node that sleeps. In a mesh without such a node it has no timer."""
+"""Lets idle nodes at hosting providers sleep, and wakes them on demand, with one state machine for each.
+
+It runs on trusted nodes, and sets no timer in a mesh without nodes that sleep.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ NOT_MISSING = (MemberState.ALIVE, MemberState.LEFT, MemberState.AWAY)
 
 
 class Sleeper:
-    """The `Waker` state machine for one hosted node, and the state of the tasks that drive it."""
+    """A trusted node's state for one node that sleeps while idle: the state machine that wakes it, and its tasks."""
 
     def __init__(self, node_id: NodeId, wake_s: float) -> None:
         from daemon.edge.sleep.waker import Waker

@@ -50,7 +50,7 @@ RELAY_AFTER_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """Everything that a trusted node knows about one hosted node at one moment."""
+    """The inputs for deciding whether to wake a node at a hosting provider or let it sleep, such as its activity."""
 
     record: SleepRecord = NEVER_SLEPT
     wall_ms: int = 0
@@ -205,7 +205,10 @@ class Waker:
 
 
 class RelayNeed:
-    """Decides when a gateway is needed to reach trusted peers: once after a start, and once for each lost peer."""
+    """Decides when to wake a sleeping gateway node so that it relays traffic to unreachable trusted peers.
+
+    It does so once after this node starts, and once each time a peer is lost.
+    """
 
     def __init__(self) -> None:
         self._due_at: dict[NodeId, float] = {}  # inf once a gateway was linked while the peer was missing

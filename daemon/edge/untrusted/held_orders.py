@@ -1,4 +1,4 @@
-"""The orders that an untrusted node holds, as a source of assignments and secrets for its runner."""
+"""Holds the app assignments and secrets (orders) that an untrusted node was sent, for its app runner to read."""
 
 from __future__ import annotations
 

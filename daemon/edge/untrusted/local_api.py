@@ -1,4 +1,4 @@
-"""What a guest answers to its own machine's owner, over the unix socket alone: how it is, and to stop."""
+"""An untrusted node's minimal API (status, health checks and stop), served to the local owner on the unix socket."""
 
 from __future__ import annotations
 
@@ -26,13 +26,15 @@ if TYPE_CHECKING:
 
 
 class UntrustedApi:
-    """The ASGI application of a guest; its answers are those of any node, and most of what they tell is nothing.
+    """The ASGI application for an untrusted node's status, health checks and stop request.
+
+    Responses have the same schemas as on a trusted node, with most fields empty.
 
     Args:
-        known: Its mesh.
-        address: Where it listens for links.
-        linked: To how many trusted members it has a link.
-        stop: Ends the daemon.
+        known: The saved id and members of the node's mesh.
+        address: Where the node listens for other nodes.
+        linked: Returns the number of trusted members that it is connected to.
+        stop: Stops the daemon.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""An untrusted node's side of apps: it takes orders, runs the replicas, and reports on them."""
+"""Runs apps on an untrusted node: receives assignments from trusted nodes, runs the replicas, and reports on them."""
 
 from __future__ import annotations
 
@@ -231,7 +231,10 @@ class LocalApps:
 
 
 class _OrderedBundles:
-    """Fetches sources from the nearest linked trusted node, one at a time, because it serves only a few at once."""
+    """Fetches the source archives of an untrusted node's apps from the nearest connected trusted node.
+
+    It fetches one at a time, because a trusted node serves only a few at once.
+    """
 
     def __init__(self, store: BundleStore, peers: Peers) -> None:
         self._peers = peers

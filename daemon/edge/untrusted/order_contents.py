@@ -1,4 +1,7 @@
-"""Derives an untrusted node's orders from the ledger. No I/O, and the same result on every trusted node."""
+"""Derives from the cluster state which apps an untrusted node is to run and serve (its orders).
+
+It does no I/O, and gives the same result on every trusted node.
+"""
 
 from __future__ import annotations
 

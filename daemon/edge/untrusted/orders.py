@@ -45,7 +45,10 @@ class PublicApp:
 )
 @dataclass(frozen=True, slots=True)
 class Orders:
-    """Everything that one untrusted node is told about apps. It keeps them in memory only."""
+    """The instructions sent to an untrusted node: the replicas to run, their secrets, and the public apps to serve.
+
+    The node keeps them in memory only.
+    """
 
     replicas: tuple[ReplicaPlan, ...] = ()
     secrets: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)  # those that the replicas name
@@ -59,7 +62,7 @@ class Orders:
 @DELIVERY.message("untrusted.orders-version")
 @dataclass(frozen=True, slots=True)
 class OrdersVersion:
-    """The ledger position that orders were derived from, and the digest of their encoding."""
+    """The version of an untrusted node's app assignments: the Raft log position that they reflect, and their digest."""
 
     epoch: int = 0
     index: int = 0

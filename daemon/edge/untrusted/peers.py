@@ -86,7 +86,7 @@ INTRODUCE = Method(
 @GUESTS.message("hosted.ask-started-with")
 @dataclass(frozen=True, slots=True)
 class AskStartedWith:
-    """Asks a hosted node for the members in its FREECLOUD_MEMBERS."""
+    """An RPC that asks a node at a hosting provider which trusted members its container was configured with."""
 
 
 @GUESTS.message("hosted.started-with")

@@ -1,4 +1,4 @@
-"""A trusted node's side of apps on untrusted nodes: it follows their reports, and serves their orders and sources."""
+"""Manages apps on untrusted nodes from a trusted one: polls their status, and serves assignments and app sources."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ FETCH_S = 300.0
 
 
 class RemoteApps:
-    """Runs a `Follower` for each untrusted member that takes orders, and adds what they learn to the member views.
+    """Polls each untrusted member that can run apps, sends it its assignments, and records its reported status.
 
     Args:
         note: Records an event, as (kind, text).

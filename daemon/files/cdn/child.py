@@ -1,6 +1,6 @@
-"""The purge process. Its argument is the descriptor of a pipe that closes when the daemon ends.
+"""The child process that sends cache purge requests to CDNs.
 
-It reads and writes lines of JSON, like the export process:
+Its argument is the descriptor of a pipe that closes when the daemon ends. It exchanges JSON lines with the daemon:
 
     daemon   {"attempt": NUMBER, "url": URL, "cloudflare": CLOUDFLARE or null, "paths": [PATH]}
              {"stop": true}

@@ -1,6 +1,7 @@
-"""The public settings of all buckets, each in a hidden secret that is named after the bucket's id.
+"""Stores each bucket's public-access, website, CORS and CDN settings in the cluster state.
 
-A new bucket with the name of a removed one has another id, so it starts private.
+They are in an internal secret (encrypted, and not listed to users) named after the bucket's id. A new bucket with the
+name of a removed one has another id, so it starts private.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ SWEEP_S = 10.0
 
 
 class Directory:
-    """Implements `PublicBuckets` from this node's copy of the cluster state."""
+    """Reads and changes buckets' public-access, CORS and CDN settings, using this node's copy of the cluster state."""
 
     def __init__(self, core: NodeCore, cdn: Cdn, files: Files) -> None:
         self._core = core

@@ -1,4 +1,4 @@
-"""The age of the data that anonymous reads see, and the delay of purges that follows from it.
+"""Bounds how stale anonymous reads of public buckets can be, and delays CDN cache purges accordingly.
 
 A node serves anonymous reads from its own copy, which it confirms with the leader at most once in `CONFIRM_EVERY_S`.
 A response may be cached only if that confirmation began less than `CACHEABLE_S` ago. A purge is sent `PURGE_DELAY_S`
@@ -23,7 +23,9 @@ PURGE_DELAY_S = 2.0
 
 
 class Freshness:
-    """Confirms with the Raft leader that a local copy is current. Concurrent readers share one confirmation.
+    """Confirms with the Raft leader that this node's copy of bucket metadata is current, for anonymous reads.
+
+    Concurrent readers share one confirmation.
 
     Args:
         refresh: Brings the copy up to date. It returns 0, or the copy's age if there is no quorum.

@@ -26,7 +26,10 @@ class _Entry:
 
 
 class PurgeQueue:
-    """A path is purged no sooner than `delay_s` after each of its changes. Changes close together share a purge."""
+    """A queue of object paths to purge from a CDN's cache.
+
+    A path is purged no sooner than `delay_s` after each change of its object. Changes close together share a purge.
+    """
 
     def __init__(self, delay_s: float, paths_max: int = PATHS_MAX) -> None:
         self._delay_s = delay_s

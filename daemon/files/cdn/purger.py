@@ -1,4 +1,4 @@
-"""Purges the URLs of the objects that change through this node. A child process makes the requests."""
+"""Purges objects from CDN caches when they are changed through this node. A child process makes the requests."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def paths_of(key: str, *, is_website: bool) -> list[str]:
 
 
 class Lane:
-    """The purges of one bucket at one URL."""
+    """The queue of pending cache purges for one bucket at one CDN URL, and the state of the task that sends them."""
 
     def __init__(self, settings: Settings, url: str) -> None:
         self.bucket, self.bucket_id, self.url = settings.bucket, settings.bucket_id, url

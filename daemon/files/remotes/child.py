@@ -1,7 +1,7 @@
-"""The job "remote" of a keeper's child process: decrypt one remote's credential, and move chunks for the daemon.
+"""The child process that decrypts an external storage bucket's credential, and transfers file chunks for the daemon.
 
-The job brings the encrypted vault entry, so the child needs no quorum. It answers with one line, `{"ready": true}`.
-After that, requests and responses are frames, matched by their numbers.
+The daemon's first message (the job "remote") carries the encrypted credential, so the child needs no quorum. It answers
+with one line, `{"ready": true}`. After that, requests and responses are binary frames, matched by their numbers.
 """
 
 from __future__ import annotations

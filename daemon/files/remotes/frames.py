@@ -1,4 +1,4 @@
-"""The frames between a keeper and its child process for a remote. Each is a `HEAD` and a body."""
+"""The binary frames (header and body) between the daemon and the child that accesses an external storage bucket."""
 
 from __future__ import annotations
 

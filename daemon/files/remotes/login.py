@@ -1,4 +1,4 @@
-"""A remote's vault entry, and the use of it. Commands and the keeper's child process share this module.
+"""The credential vault's entry for a remote (an external storage bucket), used by the CLI and the daemon's child.
 
 The entry holds the remote's address together with the credential, and the vault's owner signs it. A node or an API
 token that changes the list of remotes therefore cannot send the credential to another server.

@@ -1,4 +1,4 @@
-"""Adding, changing and removing remotes, for the API."""
+"""Adds, changes and removes remotes (external storage buckets for extra copies of file chunks), for the API."""
 
 from __future__ import annotations
 

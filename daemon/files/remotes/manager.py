@@ -1,7 +1,8 @@
-"""One node's part in all remotes: its work as a keeper, reads through other keepers, and their reports.
+"""Copies file chunks to remotes (external storage buckets), reads them back, and collects progress reports.
 
-The active keeper of a remote is the first one in its vault entry that is running. The others serve only reads. If
-two are active for a moment, they may copy a chunk twice, and each lists the remote again when it sees the other.
+Only a remote's keepers, the nodes that can decrypt its credential, contact it; other nodes read through them. The first
+running keeper in its vault entry is the active one, and the others serve only reads. If two are active for a moment,
+they may copy a chunk twice, and each lists the remote again when it sees the other.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ SETTLE_S = 0.2
 
 
 class _Kept:
-    """A remote whose credential this node keeps. It is replaced when the credential or the keepers change."""
+    """The child process and copying state for an external storage bucket whose credential this node can decrypt.
+
+    It is replaced when the credential, or the set of nodes that can decrypt it, changes.
+    """
 
     def __init__(
         self,

@@ -49,9 +49,9 @@ class _Request:
 
 
 class RemoteProcess:
-    """A `RemoteStore` that forwards its requests to a child process.
+    """A client for an external storage bucket that forwards its chunk requests to a child process.
 
-    A caller may be cancelled at any time: its request keeps its slot until the child responds.
+    A caller may be cancelled at any time: its request counts against the in-flight limit until the child responds.
     """
 
     def __init__(self, core: NodeCore, job: Message) -> None:

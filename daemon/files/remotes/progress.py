@@ -1,4 +1,4 @@
-"""The state of a remote in words, for `storage remote list` and `status`."""
+"""Describes in words the state of copying to an external storage bucket, for `storage remote list` and `status`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The list of remotes in the cluster state. One hidden secret holds it, so a change is atomic."""
+"""The list of remotes (external storage buckets for extra copies of file chunks) in the cluster state.
+
+The whole list is one encrypted record, so a change is atomic.
+"""
 
 from __future__ import annotations
 

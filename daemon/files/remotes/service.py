@@ -1,4 +1,7 @@
-"""The part of remote storage that every trusted node loads. It loads the rest when the mesh has a remote."""
+"""The entry point for copying file chunks to external storage buckets (remotes).
+
+Every trusted node loads it. It imports the implementation only when the mesh has a remote.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ NAMES_PER_TURN = 512
 
 
 class MeshSource:
-    """Implements `storage.maintenance.remote_copies.Source` with the object index and the chunk replicator."""
+    """Lists the file chunks that the mesh's objects need, and fetches them for copying to an external bucket."""
 
     def __init__(self, core: NodeCore, files: Files, groups: Groups, copies: ChunkReplicator) -> None:
         self._core = core

@@ -1,4 +1,4 @@
-"""The effects of `bucket:` on a deploy and on the removal of an app."""
+"""Creates a bucket and an S3 key when an app whose manifest has `bucket:` is deployed; revokes the key on removal."""
 
 from __future__ import annotations
 

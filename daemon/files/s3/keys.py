@@ -1,7 +1,8 @@
-"""Access keys in the cluster state.
+"""Stores S3 access keys in the cluster state.
 
-A signature can only be checked with the secret itself, so each key is a hidden secret and not a hash. A user's key is
-stored as `s3:key:ID`. An app's key is stored as `s3:app:APP:BUCKET`, which its releases list among their secrets.
+A request's signature can only be checked with the secret itself, so each key is stored encrypted and not hashed. A
+user's key is stored as `s3:key:ID`. An app's key is stored as `s3:app:APP:BUCKET`, which its releases list among their
+secrets.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class KeyStore:
 
 
 class KeyLookup:
-    """Finds the key of a request. A decrypted key is reused only while its record is still in the cluster state."""
+    """Finds an S3 access key by its id. A decrypted key is cached only while its record is in the cluster state."""
 
     def __init__(self, ledger: Ledger, store: KeyStore) -> None:
         self._ledger = ledger

@@ -25,7 +25,7 @@ WRONG_KEY = ("InvalidAccessKeyId", "SignatureDoesNotMatch")
 
 
 class S3Port:
-    """The ASGI application of the port."""
+    """The ASGI application that serves a node's S3-compatible API."""
 
     def __init__(
         self, core: NodeCore, cdn: Cdn, chunks: LazyChunkStore, exports: Exports, files: Files, versions: Versions

@@ -1,4 +1,4 @@
-"""The environment variables of an app with `bucket:`."""
+"""Builds the environment variables with which an app reaches the S3 bucket that its manifest requests."""
 
 from __future__ import annotations
 

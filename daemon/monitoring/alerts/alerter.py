@@ -50,7 +50,7 @@ WITHOUT_LEADER = (NO_QUORUM, DISK_FULL)
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """The inputs of one step."""
+    """The inputs for one step of the alerting state machine: the time, recorded alerts, leadership and destinations."""
 
     wall_ms: int
     mesh_id: str
@@ -64,7 +64,7 @@ class Situation:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """One attempt at one destination. The shell reports its result to `Alerter.sent`."""
+    """An instruction to send alerts to one destination, such as a webhook. Report the result to `Alerter.sent`."""
 
     destination: str
     alerts: tuple[AlertRecord, ...]
@@ -80,7 +80,7 @@ class Steps:
 
 @dataclass(slots=True)
 class _Channel:
-    """The attempts at one destination."""
+    """The delivery state of one alert destination: whether a send is in flight, and when to retry or repeat."""
 
     is_busy: bool = False
     failures: int = 0

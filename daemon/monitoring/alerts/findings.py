@@ -1,4 +1,4 @@
-"""Observations of problems, and the timers that decide when one has lasted, or has been gone, long enough. No I/O."""
+"""The problems that alert rules find, and the timers that decide when one opens or resolves an alert. No I/O."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INCOMPLETE = "the scheduled backup is incomplete"
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem that exists now."""
+    """A problem that an alert rule sees now, such as a node that is down. It opens an alert if it lasts."""
 
     code: str
     subject: str

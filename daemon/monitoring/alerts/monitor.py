@@ -1,4 +1,4 @@
-"""Runs the `Alerter` on a node: feeds it observations, proposes its entries and sends its messages."""
+"""Drives the alerting state machine: feeds it observed problems, records alerts through Raft, and sends them out."""
 
 from __future__ import annotations
 

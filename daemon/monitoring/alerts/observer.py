@@ -1,4 +1,4 @@
-"""Gathers the facts for the alert rules from this node's services, and publishes this node's own conditions."""
+"""Gathers the facts for the alert rules from this node's services, and gossips the problems that it finds locally."""
 
 from __future__ import annotations
 

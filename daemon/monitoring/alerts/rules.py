@@ -1,4 +1,4 @@
-"""The conditions of the alerts, and their texts. No I/O: each rule adds to an observation."""
+"""The alert rules: each checks for one kind of problem, such as a node that is down, and words its message. No I/O."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ NAMES_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """An active member as this node sees it."""
+    """The facts about one member that the alert rules check: its membership record, liveness and gossip record."""
 
     member: Member
     state: str  # as gossip has it, or "asleep", "waking" or "failed" for a hosted node that sleeps and is not alive

@@ -1,4 +1,7 @@
-"""The part of alerting that every trusted node loads. It loads the rest once there is something that can fail."""
+"""The entry point for alerting, which every trusted node loads.
+
+It imports the implementation only once there is something to watch, such as a second member, an app or a full disk.
+"""
 
 from __future__ import annotations
 

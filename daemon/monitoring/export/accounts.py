@@ -1,4 +1,4 @@
-"""The daemon's count of every item of one destination and signal: produced = sent + dropped + queued."""
+"""Counts exported telemetry per destination and signal (such as logs): produced = sent + dropped + queued."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ REASONS = ("queue-full", "expired", "rejected", "too-large", "pipe-full", "proce
 
 @dataclass(slots=True)
 class Progress:
-    """The changes of one queue since its last report."""
+    """Counts of the telemetry items that one send queue has taken, sent and dropped since its last report."""
 
     produced: int = 0
     on_disk: int = 0  # those of `produced` that the next process would read again

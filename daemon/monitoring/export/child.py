@@ -1,6 +1,7 @@
-"""The export process. Its argument is the descriptor of a pipe that closes when the daemon ends.
+"""The child process that sends this node's telemetry to external destinations.
 
-It gets its destinations, with their secrets, through standard input. See `wire` for the messages.
+Its argument is the descriptor of a pipe that closes when the daemon ends. It gets the destinations, with their secrets,
+through standard input. See `daemon.monitoring.export.wire` for the messages.
 """
 
 from __future__ import annotations

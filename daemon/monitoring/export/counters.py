@@ -1,4 +1,4 @@
-"""The export's own metrics, for `GET /metrics` and for the destinations of metrics."""
+"""Metrics about telemetry delivery itself, which are served at `GET /metrics` and exported with the other metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Follows the destinations, feeds the export process with this node's telemetry, and counts every item."""
+"""Passes this node's telemetry to the child process that sends it to the configured destinations, and counts it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The items that a node exports, in a form that does not depend on the destination. Times are Unix nanoseconds."""
+"""The metric samples, log lines and alerts that a node exports, in a neutral format. Times are Unix nanoseconds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The kinds of destination, and the signals that each accepts."""
+"""The kinds of telemetry destination (such as OTLP), and which of metrics, logs, traces and alerts each accepts."""
 
 from __future__ import annotations
 

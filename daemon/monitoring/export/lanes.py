@@ -1,4 +1,4 @@
-"""The export process's thread for one destination and signal: a thin shell around `SendQueue`."""
+"""The sender threads of the telemetry export process: one for each destination and signal (such as logs)."""
 
 from __future__ import annotations
 
@@ -64,9 +64,9 @@ def deliver(sink: Sink[Any], items: Sequence[Any], deadline: float) -> Delivery:
 
 
 class Lane(threading.Thread):
-    """Sends the items that `put` queues, and the lines of a tailer.
+    """A thread that sends one destination its queued telemetry and, for logs, new lines from apps' log files.
 
-    The tailer is read only while the queue is empty, so the apps' lines wait on disk while a destination is down.
+    The files are read only while the queue is empty, so their lines wait on disk while the destination is down.
     """
 
     def __init__(self, sink: Sink[Any], tailer: LogTailer | None, report: Callable[[Progress], None]) -> None:

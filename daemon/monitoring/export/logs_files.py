@@ -24,7 +24,7 @@ _FILE_NAME = re.compile(r"(.+)\.log(\.\d+)?")
 
 @dataclass(frozen=True, slots=True)
 class OpenFile:
-    """One of a log's files. Its key is a hash of its start: rotation changes its name and reuses its inode."""
+    """An open app log file, identified by a hash of its start because rotation changes names and reuses inodes."""
 
     key: str
     size: int

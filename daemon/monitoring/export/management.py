@@ -1,4 +1,4 @@
-"""Adding, listing, testing and removing destinations, for the API."""
+"""Adds, lists, tests and removes the external services that receive telemetry, for the API."""
 
 from __future__ import annotations
 

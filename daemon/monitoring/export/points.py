@@ -1,4 +1,4 @@
-"""This node's current metrics as points, under the names and labels of `GET /metrics`."""
+"""Converts this node's current metrics to data points for export, with the same names and labels as `GET /metrics`."""
 
 from __future__ import annotations
 

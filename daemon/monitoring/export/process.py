@@ -1,4 +1,7 @@
-"""The daemon's side of the export process: its pipes and its supervision. See `wire` for the messages."""
+"""Starts and supervises the child process that sends telemetry, and exchanges messages with it over pipes.
+
+See `daemon.monitoring.export.wire` for the messages.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +36,11 @@ RESTART_FIRST_S, RESTART_MAX_S = 0.5, 60.0
 
 
 class ProcessFailure(Exception):
-    """The process gave no result. The message is for the user."""
+    """Raised when the child process that sends telemetry or CDN purges gives no result. The message is for the user."""
 
 
 class ExportProcess:
-    """Keeps a process running while it has streaming destinations or an attempt to make.
+    """Keeps the telemetry-sending child process running while it has destinations or a one-off send (an attempt).
 
     Args:
         on_progress: Receives each progress message.

@@ -1,4 +1,7 @@
-"""The tasks that produce metrics and events for a destination. The export process reads the apps' logs itself."""
+"""The daemon's tasks that collect metrics and node events for a telemetry destination.
+
+App logs are not collected here: the child process that sends the telemetry reads them itself.
+"""
 
 from __future__ import annotations
 

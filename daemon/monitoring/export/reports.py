@@ -1,4 +1,4 @@
-"""One node's counters and test results, and their collection from all trusted nodes."""
+"""Reports a node's telemetry delivery counters and test-send results, and gathers them from all trusted nodes."""
 
 from __future__ import annotations
 

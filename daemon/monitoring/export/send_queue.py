@@ -1,4 +1,4 @@
-"""The bounded queue of one destination and signal, with its batching and retry rules. It does no I/O."""
+"""A bounded queue of telemetry of one kind for one destination, with its batching and retry rules. No I/O."""
 
 from __future__ import annotations
 

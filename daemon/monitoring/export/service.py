@@ -1,4 +1,7 @@
-"""The part of the export that every trusted node loads. It loads the rest when the mesh has a destination."""
+"""The entry point for sending telemetry to external services.
+
+Every trusted node loads it. It imports the implementation only when a destination is configured.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,10 @@ REPORT = Method("export.report", ReportRequest, NodeReport, EXPORT, Role.TRUSTED
 
 
 class Exports:
-    """Takes this node's telemetry. The signals are "metrics", "logs", "traces" and "alerts"."""
+    """The interface through which a node's components send telemetry to external destinations.
+
+    A signal is a kind of telemetry: "metrics", "logs", "traces" or "alerts".
+    """
 
     def __init__(self, core: NodeCore, read_sample: ReadSample, server: RpcServer) -> None:
         self._core = core

@@ -1,6 +1,7 @@
-"""The destinations in the cluster state.
+"""Stores the list of telemetry destinations (the external services to send to) in the cluster state.
 
-One hidden secret holds them all. A change is therefore atomic, and key rotation covers it like any other secret.
+One internal secret (encrypted, and not listed to users) holds the whole list. A change is therefore atomic, and key
+rotation covers it like any other secret.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The messages between the daemon and the export process. Each is one line of JSON.
+"""The messages between the daemon and the child process that sends its telemetry. Each is one line of JSON.
 
     daemon   {"configure": [DESTINATION], "node": NAME, "mesh": ID, "logs": PATH, "cursors": PATH}    first
              {"items": [ITEM], "signal": SIGNAL, "to": [KEY]}

@@ -75,7 +75,7 @@ async def watch(core: NodeCore, query: Query, emit: Callable[[Metrics], Awaitabl
 
 
 class _Poller:
-    """Keeps at most one request to each watched node in flight, so that a slow node does not delay the others."""
+    """Polls nodes for live metrics, with at most one request in flight to each, so a slow node delays no others."""
 
     def __init__(self, core: NodeCore, query: Query, nursery: trio.Nursery) -> None:
         self._core = core

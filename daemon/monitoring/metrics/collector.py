@@ -56,7 +56,7 @@ class CpuMeter:
 
 
 class Collector:
-    """Reads the counters that the parts of a node keep anyway, and the kernel's."""
+    """Samples a node's metrics from the kernel and from the counters of its apps, reverse proxy, SQL and file store."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Reduces one node's rows to a value for each step of a query."""
+"""Downsamples one node's recorded metrics to one value per series for each time step of a query."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _step_of(selection: Selection, at_s: float) -> int:
 
 
 class _Sums:
-    """The sum of the values in each step for each group of columns, and how many values that were."""
+    """Accumulates the sum and the count of metric samples for each series and time step of a query."""
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection

@@ -48,7 +48,7 @@ _NUMBERS = {float, type(None)}
 
 
 class _Table:
-    """Encodes the rows of one table, with the lines that name their columns."""
+    """Encodes metric samples as JSON rows of a history file, with a header line whenever new columns appear."""
 
     def __init__(self) -> None:
         self._columns: dict[Key, None] = {}
@@ -62,7 +62,7 @@ class _Table:
 
 
 class HistoryWriter:
-    """Appends rows to the files in a folder, summarizes past hours, and removes old files."""
+    """Appends metric samples to hourly history files, summarizes past hours, and removes old files."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -21,7 +21,7 @@ METRICS = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=256, bytes_max
 @METRICS.message("metrics.selection")
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The fields to read, how to group them, and the time axis."""
+    """A request for another node's metrics: which ones, the labels to group by, and the time range and step."""
 
     fields: tuple[str, ...]
     app: str  # "" for all
@@ -35,7 +35,7 @@ class Selection:
 @METRICS.message("metrics.columns")
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """A part of the response. Counters are rates per second, and gauges are averages."""
+    """Some of the time series in a node's reply to a metrics request. Counters are per second; gauges are averages."""
 
     columns: tuple[tuple[tuple[str, str, str, str], bytes], ...]  # a key, and a little-endian double or NaN per step
 

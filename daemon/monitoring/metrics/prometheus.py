@@ -32,7 +32,7 @@ async def scrape(exports: Exports, read_sample: ReadSample) -> Content:
 
 
 class _Snapshot(Collector):
-    """Presents one sample to the library."""
+    """A Prometheus client collector that yields one snapshot of this node's metrics."""
 
     def __init__(
         self, node: str, values: Values, histograms: Histograms, exports: Sequence[tuple[str, Labels, float]] = ()

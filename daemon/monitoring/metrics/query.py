@@ -29,7 +29,7 @@ SETTLE_S = 3.0
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A valid query. An empty `app` or `node` selects all."""
+    """The validated parameters of a metrics query. An empty `app` or `node` selects all apps or nodes."""
 
     names: tuple[MetricName, ...]
     app: str = ""

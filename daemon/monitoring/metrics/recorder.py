@@ -1,4 +1,4 @@
-"""Writes this node's history every 10 seconds, and serves the history and the current values to other nodes."""
+"""Writes this node's metrics to disk every 10 seconds, and serves their history and current values to other nodes."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ CLOCK = node_key(SECONDS)
 
 
 class Source(Protocol):
-    """The part of `Collector` that the recorder uses."""
+    """The interface from which the metrics recorder takes samples of this node's counters and gauges."""
 
     async def sample(self) -> Values: ...
 
@@ -57,7 +57,7 @@ class Source(Protocol):
 
 
 class Recorder:
-    """This node's metrics over time.
+    """Records this node's metrics on disk periodically, and answers requests for their past and current values.
 
     Args:
         folder: For the history files.

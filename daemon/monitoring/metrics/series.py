@@ -1,4 +1,4 @@
-"""Combines the columns of several nodes into the series of a response."""
+"""Merges the metrics that several nodes returned into the time series of one API response."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ Labels = tuple[str, str, str, str]
 
 
 class Combiner:
-    """Builds the series of one query from the response of one node after another."""
+    """Merges the nodes' replies to a metrics query, one at a time, into the resulting time series."""
 
     def __init__(self, query: Query, steps: int) -> None:
         self._query = query

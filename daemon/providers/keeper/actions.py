@@ -1,4 +1,4 @@
-"""The child's side of a task: run the workflow that the request names, and describe its result."""
+"""Runs one hosting-provider task, such as adding a node, in the daemon's child process, and describes its result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The work that a node does unasked with the credentials that it can read: rotation, and watching sleeping nodes."""
+"""Background work with the hosting-provider credentials that this node can decrypt.
+
+It rotates the credentials, and watches the providers' logs for sleeping nodes that ask to be connected.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ class Duties:
 
 
 class _Attempts:
-    """This node's attempts at rotating one entry."""
+    """The retry state of this node's attempts to rotate one hosting provider's credential."""
 
     def __init__(self, issued_ms: int) -> None:
         self.issued_ms = issued_ms
@@ -164,7 +167,10 @@ class _Rotations:
 
 
 class _Watcher:
-    """Runs one child while any node sleeps whose provider's credential this node keeps."""
+    """Runs the child process that polls hosting providers' logs for wake-up requests from sleeping nodes.
+
+    The child runs only while some node sleeps at a provider whose credential this node can decrypt.
+    """
 
     def __init__(self, core: NodeCore, sleep: SleepService) -> None:
         self._core = core

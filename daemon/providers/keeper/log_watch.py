@@ -1,4 +1,4 @@
-"""The child's job while hosted nodes sleep: poll their providers' logs, and wake a node that asks for a link.
+"""Polls sleeping nodes' logs at their hosting providers, in a child process, and wakes those that log a request.
 
 The first poll only notes the time of the newest line. Later ones look for `WAKE_LINE` after that time. A container
 repeats the line while it waits, so none is missed, and no time of ours is ever compared with one of the provider's.
@@ -36,7 +36,7 @@ Node = dict[str, Any]
 
 
 class Watch:
-    """The state of the polls for one node."""
+    """Polls one sleeping node's log at its hosting provider for a wake-up request, and backs off after errors."""
 
     def __init__(self, node: Node, now_ms: int) -> None:
         self.node = node
@@ -63,7 +63,10 @@ class Watch:
 
 
 class _LocalClient(Client):
-    """Reads the node's own copy of the vault, because the quorum may depend on the node that sleeps."""
+    """An API client that reads the credential vault from the local node's possibly stale copy.
+
+    A consistent read needs a quorum, which may depend on the very node that is to be woken.
+    """
 
     def get(self, path: str, **query: object) -> Any:
         return super().get(path, **({**query, "stale": 1} if path == PATH else query))

@@ -1,4 +1,4 @@
-"""Warnings about credentials that are due for rotation, for `status` and `doctor`. They need no key."""
+"""Warnings for `status` and `doctor` about provider credentials that are due for rotation. Nothing is decrypted."""
 
 from __future__ import annotations
 

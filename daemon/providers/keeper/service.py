@@ -1,4 +1,7 @@
-"""The part of the keeper that every trusted node loads. It loads the rest when the node first has work."""
+"""The entry point for a daemon's work with hosting-provider credentials: dashboard tasks, rotation and waking nodes.
+
+Every trusted node loads it. It imports the implementation when the node first has such work.
+"""
 
 from __future__ import annotations
 

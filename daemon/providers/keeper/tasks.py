@@ -1,4 +1,7 @@
-"""Tasks that the dashboard starts on an unlocked node. They outlive the request, so a page can be reloaded."""
+"""Runs the hosting-provider tasks that the dashboard starts, such as adding a node.
+
+They need the credential vault to be unlocked on this node. They outlive the request, so the page can be reloaded.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +96,7 @@ class _Task:
 
 
 class Tasks:
-    """The running and the latest tasks of this node."""
+    """Starts, tracks and cancels this node's tasks at hosting providers, and remembers the latest finished ones."""
 
     def __init__(self, core: NodeCore) -> None:
         self._core = core

@@ -1,1 +1,1 @@
-"""The daemon's part in sharded tables: calls to holders, and the leader's placement of shards."""
+"""The daemon's support for sharded SQL tables: RPCs to the nodes and servers that store shards, and shard placement."""

@@ -1,6 +1,7 @@
-"""Carry requests to shard holders between the SQL processes of nodes, and start this node's process when it is asked.
+"""Relays requests from a node's SQL process to the nodes that store the table shards it needs.
 
-The daemon does not decode what it carries. Every request can be repeated safely.
+An incoming request starts this node's SQL process if it is not running. The daemon does not decode what it relays.
+Every request can be repeated safely.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ SHARDS = Codec()
 @SHARDS.message("shards.carried")
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """A message of `query.shards.messages`."""
+    """An encoded request or reply about SQL shards (`query.shards.messages`), relayed between nodes as opaque bytes."""
 
     message: bytes
 
@@ -42,7 +43,10 @@ POLL = Method("shards.poll", Carried, Carried, SHARDS, Role.TRUSTED, Priority.CO
 
 
 class ShardCalls:
-    """One node's calls to and from holders. Its SQL process stores shards in `folder`, encrypted with `key`."""
+    """Sends requests to the nodes and servers that store SQL shards, and passes incoming ones to the SQL process.
+
+    That process stores this node's shards in `folder`, encrypted with `key`.
+    """
 
     def __init__(self, me: NodeId, folder: Path, key: bytes, peers: Peers, server: RpcServer) -> None:
         self.me, self.folder, self.key, self._peers = me, folder, key, peers

@@ -1,4 +1,4 @@
-"""Read the state of the shards on any node: from its store, from gossip, and from the holders."""
+"""Reads the state of SQL shards from the local database, from gossip, and from the nodes or servers that store them."""
 
 from __future__ import annotations
 

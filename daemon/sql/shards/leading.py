@@ -1,4 +1,7 @@
-"""Run the shard coordinator for one term of leadership: send its polls, and propose its entries."""
+"""Runs the coordinator that places SQL shards, for one term as Raft leader.
+
+It polls the nodes and servers that store shards, and proposes the coordinator's decisions as log entries.
+"""
 
 from __future__ import annotations
 

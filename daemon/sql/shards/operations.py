@@ -1,4 +1,4 @@
-"""The operations of `freecloud db shards`: an overview, `pin` and `forget`. They work on any trusted node."""
+"""Implements `freecloud db shards` on any trusted node: list shards, pin one to chosen nodes, or give up lost ones."""
 
 from __future__ import annotations
 

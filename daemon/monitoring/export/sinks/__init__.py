@@ -1,1 +1,1 @@
-"""One sender for each kind of destination. Only the export process imports them."""
+"""One sender for each kind of telemetry destination, such as OTLP. Only the exporting child process imports them."""

@@ -1,4 +1,4 @@
-"""The interface between the export process's queues and the senders."""
+"""The interface that each telemetry sender (OTLP, InfluxDB, Slack and others) implements to deliver a batch."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Item_contra = TypeVar("Item_contra", contravariant=True)
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A destination's address and credentials. They must stay out of logs and errors."""
+    """A telemetry destination's URL and credentials. They must stay out of logs and errors."""
 
     url: str
     token: str = ""  # an API token, or a webhook's signing secret
@@ -24,7 +24,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """The result of sending one batch. Items that are neither rejected nor to be retried were accepted."""
+    """The result of sending one batch of telemetry. Items that are neither rejected nor to be retried were accepted."""
 
     rejected: int = 0  # refused permanently; they count as dropped
     retry: tuple[int, ...] = ()  # positions in the batch
@@ -35,7 +35,7 @@ class Delivery:
 
 
 class Sink(Protocol[Item_contra]):
-    """Sends one kind of item to one destination, on a thread of its own."""
+    """Sends batches of one kind of telemetry, such as log lines, to one external service, on a thread of its own."""
 
     items_max: int
     """The size of the largest batch."""

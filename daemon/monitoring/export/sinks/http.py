@@ -47,7 +47,7 @@ logging.getLogger("httpx").disabled = True  # it logs each URL
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """A response, or the reason why none came."""
+    """A telemetry destination's HTTP response, or the reason why none came."""
 
     status: int  # 0 without a response
     body: bytes = b""  # cut off at RESPONSE_BYTES_MAX

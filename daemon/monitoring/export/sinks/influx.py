@@ -55,7 +55,7 @@ def write_url(target: Target) -> str:
 
 
 class InfluxSink:
-    """Writes one line for each point. Sending it again stores no duplicate, because the line has a timestamp."""
+    """Writes metric samples to InfluxDB, one line each. A retry stores no duplicate, because lines have timestamps."""
 
     items_max = 5000
 

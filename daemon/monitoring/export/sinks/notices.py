@@ -1,4 +1,4 @@
-"""The form of a notice that the webhook, Slack and Alertmanager senders share."""
+"""Formats an alert's labels, annotations and times for the webhook, Slack and Alertmanager senders."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ _SDK_LOGGER.propagate = False
 
 
 class OtlpSink:
-    """Sends the items of one signal."""
+    """Sends one kind of telemetry (spans, metrics or logs) to an OTLP/HTTP endpoint."""
 
     items_max = 512
 
@@ -92,7 +92,10 @@ class OtlpSink:
 
 
 class _Session(requests.Session):
-    """Posts an exporter's request. The exporter is told that it succeeded, so it neither waits nor retries."""
+    """The HTTP session given to an OpenTelemetry SDK exporter: it posts the request and keeps the real reply.
+
+    It always reports success to the exporter, which therefore neither waits nor retries.
+    """
 
     def __init__(self, poster: Poster) -> None:
         super().__init__()

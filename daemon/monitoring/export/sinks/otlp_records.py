@@ -26,7 +26,7 @@ CUMULATIVE = sdk.AggregationTemporality.CUMULATIVE
 
 
 class Resources:
-    """The resources of one node: a service for each part of the node that records spans, and for each app."""
+    """Builds the OpenTelemetry `Resource` that attributes telemetry to an app or a component of this node."""
 
     def __init__(self, node: str, mesh: str) -> None:
         self._node = node

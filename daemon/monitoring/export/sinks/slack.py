@@ -44,7 +44,7 @@ def open_sink(target: Target, signal: str, node: str, mesh: str) -> Sink[Notice]
 
 
 class SlackSink:
-    """Merges a batch into one message, because Slack accepts about one message a second."""
+    """Posts a batch of alerts to Slack as one message, because Slack accepts about one message a second."""
 
     items_max = 8  # at most 40,000 characters of `text`
 

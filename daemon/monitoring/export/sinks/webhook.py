@@ -28,7 +28,7 @@ def open_sink(target: Target, signal: str, node: str, mesh: str) -> Sink[Notice]
 
 
 class WebhookSink:
-    """Makes one request for each notice, so that a delivery id does not depend on how notices were batched."""
+    """Posts each alert to a webhook in its own request, so that the request's id does not depend on batching."""
 
     items_max = 1
 

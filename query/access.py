@@ -22,7 +22,10 @@ NEWEST_S = 10.0
 
 
 class Access(Protocol):
-    """The node services that SQL sessions use. The daemon provides them, or a standalone store without a mesh."""
+    """The node services that SQL sessions use, such as reading the local tables and proposing writes to Raft.
+
+    The daemon provides them, or a standalone database that runs without a cluster.
+    """
 
     @property
     def spill(self) -> Spill:

@@ -1,7 +1,8 @@
-"""The codes of the SQL limits (docs/limits.md), and the error hints that carry them.
+"""The identifying codes of SQL resource limits (docs/limits.md), and the error hints that carry them.
 
 Clients depend on the SQLSTATE and sometimes on PostgreSQL's message, so the limit's code goes in the hint. The hint
-also arrives unchanged from the worker process. Errors are counted by that code when they are sent to the client.
+also arrives unchanged from the worker process for slow statements. Errors are counted by that code when they are sent
+to the client.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from enum import Enum
 
 
 class Limit(Enum):
-    """An SQL limit: its code, and advice for a user who reaches it."""
+    """A resource limit of the SQL engine: its identifying code, and advice for a user who reaches it."""
 
     CONNECTIONS = "limit.sql-connections", "Use a connection pool, or raise sql_connections"
     CONNECTIONS_A_ROLE = "limit.sql-connections-a-role", "Use a connection pool, or raise sql_connections_per_role"

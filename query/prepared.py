@@ -54,7 +54,7 @@ class Prepared(Protocol):
 
 
 class Execution(Protocol):
-    """A statement under way: a portal."""
+    """The interface to a running statement (a portal, in PostgreSQL's terms), from which the caller fetches rows."""
 
     @property
     def columns(self) -> tuple[ResultColumn, ...] | None: ...
@@ -75,7 +75,7 @@ class Execution(Protocol):
 
 
 class CopyIn(Protocol):
-    """COPY … FROM STDIN."""
+    """The interface to a running COPY … FROM STDIN, to which the caller writes the client's data."""
 
     binary: bool
     columns: int
@@ -92,7 +92,7 @@ class CopyIn(Protocol):
 
 @runtime_checkable
 class CopyOut(Protocol):
-    """COPY … TO STDOUT."""
+    """The interface to a running COPY … TO STDOUT, from which the caller reads the data for the client."""
 
     binary: bool
     columns: int

@@ -1,8 +1,9 @@
-"""The SQL process: `python -m query.process CHANNEL HOLDERS LIFELINE LEASE LISTENER …`.
+"""The entry point of the SQL process, the daemon's child that serves SQL clients.
 
-The arguments are descriptors from the daemon (`daemon.sql.database`): the channel, the channel for calls to shard
-holders, a pipe that closes with the daemon, the page of `query.channel.lease`, and the listening sockets. Secrets
-arrive through the channel. The process exits when it has been idle for a while, or when the daemon stops it.
+In `python -m query.process CHANNEL HOLDERS LIFELINE LEASE LISTENER …`, the arguments are file descriptors from the
+daemon (`daemon.sql.database`): its message socket, a socket for shard requests, a pipe that closes when it exits, the
+shared memory of the read lease, and the listening sockets. Secrets arrive through the message socket. The process exits
+when it has been idle for a while, or when the daemon stops it.
 """
 
 from __future__ import annotations

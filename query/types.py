@@ -8,7 +8,7 @@
 | float4, float8 | REAL; NaN is the TEXT `NaN`, which sorts after all numbers, as it does in PostgreSQL |
 | numeric | TEXT as PostgreSQL prints it, with all its digits: `12.50`, `NaN`, `-Infinity` |
 | text, varchar, name, "char", json, jsonpath, xml, aclitem, pg_node_tree, unknown | TEXT |
-| char(n) | TEXT without trailing spaces; with them if it has no n (`bind/blanks.py`) |
+| char(n) | TEXT without trailing spaces; with them if it has no n (`query.bind.char_padding`) |
 | jsonb | TEXT as PostgreSQL prints it |
 | bytea | BLOB |
 | uuid | BLOB of 16 bytes |
@@ -106,7 +106,7 @@ def enum_of(type_: int) -> int:
 
 
 class _Related(dict[int, int]):
-    """Maps types to their array types, or back. Enums are looked up like the others, but are not listed."""
+    """Maps type OIDs to their array types, or back. Entries for enums are computed, so iteration omits them."""
 
     def __init__(self, built_in: dict[int, int], first: int, related: int) -> None:
         super().__init__(built_in)

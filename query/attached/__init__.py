@@ -1,1 +1,1 @@
-"""External PostgreSQL servers that are attached to the mesh, as whole databases or as holders of shards."""
+"""External PostgreSQL servers attached to the cluster, either as proxied databases or as storage for table shards."""

@@ -1,4 +1,4 @@
-"""Parses the connection URL of an attached instance. No error quotes the URL, because any part may be a password.
+"""Parses an external PostgreSQL server's URL. No error quotes the URL, because any part may be a password.
 
 Source: PostgreSQL 15, sections 34.1.1.2 (connection URIs) and 34.19 (SSL support).
 """
@@ -40,7 +40,7 @@ _ENCODE = "percent-encode special characters in the user name and password, such
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Everything needed to log in to an instance."""
+    """The host, credentials and TLS options for logging in to an external PostgreSQL server."""
 
     host: str
     port: int

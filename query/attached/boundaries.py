@@ -1,4 +1,4 @@
-"""Follows the message boundaries in a server's byte stream without storing the messages."""
+"""Follows the message boundaries in a proxied PostgreSQL server's byte stream, without storing the messages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ READY, COMPLETE, ERROR = b"ZCE"
 
 
 class Boundaries:
-    """Lets a relay count statements, and insert an error of its own between two messages."""
+    """Tracks where messages end in a PostgreSQL server's output, so a proxy can count statements and insert errors."""
 
     def __init__(self) -> None:
         self._head = b""  # an incomplete header, which is held back

@@ -1,4 +1,4 @@
-"""A small blocking client for attached instances. Every wait has a deadline, and no error contains the password."""
+"""A small blocking client for external PostgreSQL servers. Every wait has a deadline; no error has the password."""
 
 from __future__ import annotations
 
@@ -45,14 +45,16 @@ Statement = tuple[str, Sequence[Parameter]]
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of one statement."""
+    """The command tag and text rows that an external PostgreSQL server returned for one statement."""
 
     tag: str
     rows: list[TextRow]
 
 
 class InstanceClient:
-    """One session, which the constructor opens. One thread uses it at a time, but any thread may call `cancel`.
+    """A blocking connection to an external PostgreSQL server, which the constructor opens.
+
+    One thread uses it at a time, but any thread may call `cancel`.
 
     Every method raises `SqlError`. After 08006 (the connection broke or timed out) the client is closed, and a commit
     that was sent may or may not have happened. After an error from the server, the session goes on.

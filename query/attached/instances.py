@@ -1,4 +1,4 @@
-"""Reads and writes the catalog records of attached instances.
+"""Reads and writes the catalog records of instances: external PostgreSQL servers attached to the cluster.
 
 An `Instance` is a database in the catalog, so it shares their namespace and their privileges. Its URL is not in the
 record: it is a secret of the mesh, which the daemon decrypts for the SQL process (`query.attached.urls`).

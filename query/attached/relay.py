@@ -1,4 +1,4 @@
-"""Relays one client's session to an attached database, after the node has checked the client's login.
+"""Proxies one client's session to an external PostgreSQL server, after the node has checked the client's login.
 
 Bytes are forwarded unchanged, one chunk at a time in each direction, so the slower side sets the pace.
 """
@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 
 class Relay(RelayedSession):
-    """One session on an attached database.
+    """One client session that this node proxies to an external PostgreSQL server.
 
     Args:
         options: The client's startup parameters.

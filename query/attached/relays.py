@@ -1,4 +1,4 @@
-"""The relayed sessions of one SQL process."""
+"""Tracks the client sessions that this node proxies to external PostgreSQL servers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ THREADS_MAX = 8
 
 
 class Relays:
-    """Counts relayed sessions by role, and ends those of an instance when its URL is removed."""
+    """Counts sessions proxied to external PostgreSQL servers by role, and ends them when their server is detached."""
 
     def __init__(self, urls: InstanceUrls) -> None:
         self._urls = urls

@@ -1,4 +1,4 @@
-"""Opens a TCP connection to an attached instance and negotiates TLS. Everything here blocks.
+"""Opens a TCP connection to an external PostgreSQL server and negotiates TLS. Everything here blocks.
 
 Source: PostgreSQL 15, section 55.2.10 (SSL session encryption); RFC 5929, section 4.1 (channel binding).
 """

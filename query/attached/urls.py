@@ -1,4 +1,4 @@
-"""The decrypted URLs of attached instances in the SQL process. The daemon sends them when they change."""
+"""The SQL process's copy of the connection URLs of external PostgreSQL servers, which the daemon decrypts and sends."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ARRIVAL_S = 5.0
 
 
 class InstanceUrls:
-    """Maps `Instance.secret` to a URL. Any thread may read."""
+    """The decrypted connection URLs of external PostgreSQL servers, keyed by secret name. Any thread may read."""
 
     def __init__(self) -> None:
         self._urls: dict[str, str] = {}

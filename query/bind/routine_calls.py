@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RoutineCall:
-    """A resolved call, with its arguments cast and in the function's order."""
+    """A resolved call of a user-defined function, with its arguments cast and in parameter order."""
 
     function: Function
     shape: CallShape

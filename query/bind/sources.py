@@ -43,7 +43,7 @@ T = TypeVar("T")
 
 
 class Sources(FunctionSources):
-    """Binds FROM."""
+    """The layer of the binder that resolves the tables, views, subqueries and joins of a FROM clause."""
 
     _view_error: SqlError | None = None
 

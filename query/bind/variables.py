@@ -37,7 +37,7 @@ def flatten(datum: Datum | None, values: list[Value]) -> object:
 
 
 class VariableBinder:
-    """Resolves the names of one statement, and records what it has looked up."""
+    """Binds the function variables that one SQL statement names as its parameters, and records each lookup."""
 
     def __init__(self, variables: Variables) -> None:
         self._variables = variables

@@ -44,7 +44,7 @@ class ColumnOf:
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """A function, an operator or a cast, by its name in `query.functions.library`."""
+    """An expression node that applies a function, operator or cast, named as in `query.functions.library`."""
 
     type: int
     function: str
@@ -101,7 +101,7 @@ class Logic:
 
 @dataclass(frozen=True, slots=True)
 class IsWhat:
-    """IS NULL, TRUE, FALSE."""
+    """An IS [NOT] NULL, TRUE or FALSE test in a bound expression."""
 
     operand: Bound
     what: str
@@ -133,7 +133,7 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class FirstKnown:
-    """COALESCE."""
+    """A COALESCE expression, which yields its first non-NULL argument."""
 
     type: int
     items: tuple[Bound, ...]
@@ -189,7 +189,7 @@ class ComparedWithItems:
 
 @dataclass(frozen=True, slots=True)
 class HasRows:
-    """EXISTS."""
+    """An EXISTS test on a subquery."""
 
     query: BoundQuery
     type: int = BOOL
@@ -208,7 +208,7 @@ class OnlyValue:
 
 @dataclass(frozen=True, slots=True)
 class ArrayOfRows:
-    """ARRAY(SELECT …)."""
+    """An ARRAY(SELECT …) expression, which collects a subquery's rows into an array."""
 
     type: int
     query: BoundQuery
@@ -245,7 +245,7 @@ class Grouped:
 
 @dataclass(frozen=True, slots=True)
 class Aggregated:
-    """An aggregate of a group's rows."""
+    """A call of an aggregate function, with its DISTINCT, ORDER BY and FILTER clauses."""
 
     type: int
     function: str

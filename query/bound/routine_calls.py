@@ -1,7 +1,7 @@
-"""Calls of user-defined functions in a bound statement.
+"""The representation of calls of user-defined functions in a bound statement.
 
-A call is an `Apply` or a `FunctionScan` of one of the names below. Its first argument is a text constant, the encoded
-`CallShape`; the function's own arguments follow.
+A call is an ordinary function node (`Apply` or `FunctionScan`) with a reserved name. Its first argument is a text
+constant that encodes the function's oid and types (`CallShape`); the function's own arguments follow.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Field = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class CallShape:
-    """Identifies a function and the types with which one call uses it."""
+    """The oid of a user-defined function, with the argument and result types of one call to it."""
 
     function: int
     arguments: tuple[int, ...]

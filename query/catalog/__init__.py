@@ -1,1 +1,1 @@
-"""Schemas, tables, roles and privileges."""
+"""The SQL catalog: the definitions of schemas, tables, roles and privileges."""

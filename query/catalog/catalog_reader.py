@@ -1,4 +1,4 @@
-"""Load the catalog from the store's tables, rereading only the objects that have changed."""
+"""Load the SQL catalog from the node's replicated SQLite database, rereading only the objects that have changed."""
 
 from __future__ import annotations
 

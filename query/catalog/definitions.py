@@ -55,7 +55,10 @@ INSTANCE_SECRET = "instance:"
 @CATALOG.message("catalog.instance")
 @dataclass(frozen=True, slots=True)
 class Instance(Database):
-    """An attached PostgreSQL server. It has no schemas here, and PUBLIC has no privileges on it by default."""
+    """The catalog record of an external PostgreSQL server that is attached to the cluster and listed as a database.
+
+    It has no schemas in this catalog, and PUBLIC has no privileges on it by default.
+    """
 
     role: str = "database"  # "database": sessions are relayed to it; "holder": it stores shards
     size: int = 0  # bytes that a holder may store
@@ -215,7 +218,7 @@ class DirectoryEntry:
 @CATALOG.message("catalog.sharded-table")
 @dataclass(frozen=True, slots=True)
 class ShardedTable(Table):
-    """A table whose rows are divided among shards by a shard key. Its slot map names only the home Raft group.
+    """A table whose rows are divided among shards by a shard key. The main Raft group still orders all its writes.
 
     It is a separate message type, so that older nodes can still read the definitions of unsharded tables during an
     upgrade.
@@ -256,7 +259,7 @@ class Index:
 @CATALOG.message("catalog.referenced-index")
 @dataclass(frozen=True, slots=True)
 class ReferencedIndex(Index):
-    """A unique index that a foreign key has referenced. Nodes below feature level 20 reject such a foreign key."""
+    """A unique index that a foreign key has referenced. Older nodes (below feature level 20) reject such a key."""
 
 
 @CATALOG.message("catalog.unbuilt-index")
@@ -320,7 +323,7 @@ class Sequence:
 @CATALOG.message("catalog.materialized-view")
 @dataclass(frozen=True, slots=True)
 class MaterializedView(Table):
-    """A table that only REFRESH writes. `query`, `needs` and `seen` mean the same as in a `View`."""
+    """A materialized view: a table that only REFRESH writes, with its query and dependencies stored as in a `View`."""
 
     query: str = ""
     needs: tuple[int, ...] = ()
@@ -335,7 +338,7 @@ class MaterializedView(Table):
 
 @dataclass(frozen=True, slots=True)
 class EnumLabel:
-    """One value of an enum. Its oid and key never change."""
+    """One label of an enum type. Its oid, and the sort key by which rows store it, never change."""
 
     oid: int
     name: str

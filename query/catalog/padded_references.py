@@ -1,7 +1,7 @@
-"""Foreign keys from text or varchar to char(n).
+"""Detect the unsupported case of foreign keys from text or varchar to char(n): values with trailing spaces.
 
-A char(n) is stored without trailing spaces, and references compare stored values. PostgreSQL also lets a text with
-trailing spaces match such a key. That one case is refused by name, instead of being reported as a missing row.
+A char(n) is stored without trailing spaces, and foreign keys compare stored values. PostgreSQL lets a text with
+trailing spaces match such a key. Here it raises a "not supported" error, instead of being reported as a missing row.
 """
 
 from __future__ import annotations

@@ -113,6 +113,6 @@ class MessageChannel(Generic[Heard]):
 
 
 class NodeChannel(MessageChannel[Message]):
-    """The channel between the daemon and the SQL process, or between the SQL process and its worker."""
+    """A message socket between the daemon and its SQL process, or between that and its worker for slow statements."""
 
     codec = CHANNEL

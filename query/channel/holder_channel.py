@@ -1,4 +1,4 @@
-"""Calls to shard holders between two processes of a node, in either direction.
+"""An RPC channel that carries requests for table shards between two processes of a node, in either direction.
 
 SQLite asks for rows from inside a statement, which cannot await. So this channel has a thread of its own and does not
 depend on the event loop. The thread starts with the first call.
@@ -46,7 +46,9 @@ def too_many_calls() -> ExhaustedError:
 
 
 class HolderChannel:
-    """One end of the channel for shard requests. The other end answers every call by its deadline, or disconnects.
+    """One end of the RPC channel for shard requests between two local processes.
+
+    The other end answers every call by its deadline, or disconnects.
 
     Args:
         end: A connected socket, which the channel closes.

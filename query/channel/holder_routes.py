@@ -1,6 +1,7 @@
-"""The SQL process's `Holders`: serve this node and attached instances here, and reach other nodes through the daemon.
+"""Route the SQL process's requests for table shards to the servers that store them.
 
-The modules for shards are imported with the first call.
+Requests for this node and for external PostgreSQL servers are served in this process; those for other nodes go through
+the daemon. The sharding modules are imported on the first request.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ THREADS = 4
 
 
 class ChannelHolders:
-    """Sends every call through a channel. The worker process uses this, with the SQL process at the other end."""
+    """Forwards shard requests over a local socket, from the worker process for slow statements to the SQL process."""
 
     def __init__(self, local: str, channel: HolderChannel) -> None:
         self.local = local

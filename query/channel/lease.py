@@ -23,7 +23,7 @@ def new_page() -> int:
 
 
 class Lease:
-    """One process's view of the shared read lease. The lease is invalid until the daemon grants it.
+    """One process's handle on the Raft read lease in shared memory. The lease is invalid until the daemon grants it.
 
     Args:
         descriptor: The file descriptor of the shared page. The caller may close it afterwards.

@@ -80,7 +80,7 @@ class Age:
 @CHANNEL.message("done")
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The reply that the call with this number succeeded."""
+    """The daemon's reply that the SQL process's request with this number succeeded."""
 
     number: int
     detail: str = ""
@@ -89,7 +89,7 @@ class Answer:
 @CHANNEL.message("failed")
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """The reply that a call failed, with the fields of an error of `mesh.errors`."""
+    """The reply that a request between the SQL process and the daemon failed, with the error's code and texts."""
 
     number: int
     code: str
@@ -127,7 +127,7 @@ class Awake:
 @CHANNEL.message("instance-url")
 @dataclass(frozen=True, slots=True)
 class InstanceUrl:
-    """The decrypted URL of an attached instance."""
+    """A message that gives the SQL process the decrypted connection URL of an external PostgreSQL server."""
 
     secret: str  # `Instance.secret`
     url: str = field(repr=False)  # "": it was detached
@@ -144,7 +144,10 @@ class SetTracing:
 @CHANNEL.message("span-batch")
 @dataclass(frozen=True, slots=True)
 class SpanBatch:
-    """Finished spans, encoded by `query.channel.spans`, which is imported only while tracing is on."""
+    """A message that carries finished tracing spans from the SQL process to the daemon.
+
+    `query.channel.spans` encodes them, and is imported only while tracing is on.
+    """
 
     payload: bytes
 
@@ -152,7 +155,10 @@ class SpanBatch:
 @CHANNEL.message("keeper-at")
 @dataclass(frozen=True, slots=True)
 class KeeperAt:
-    """Names the new tunnel to the lock manager. Locks granted through the previous tunnel are lost."""
+    """Tells the SQL process which tunnel (a connection that the daemon relays) now leads to the cluster's lock manager.
+
+    Locks granted through the previous tunnel are lost.
+    """
 
     tunnel: int  # 0: the process keeps them itself
     is_leader: bool = False  # with 0: it keeps them for the whole mesh, and not for want of a tunnel
@@ -161,7 +167,11 @@ class KeeperAt:
 @CHANNEL.message("tenures-known")
 @dataclass(frozen=True, slots=True)
 class TenuresKnown:
-    """Announces feature level `TENURES_LEVEL`: lock managers now send their lock epoch, and commits carry it."""
+    """Tells the SQL process that all nodes support lock epochs (feature level `TENURES_LEVEL`).
+
+    A lock epoch is a random id that fences off commits whose locks were lost. Lock managers now send it, and commits
+    carry it.
+    """
 
 
 @CHANNEL.message("advisory-locks-known")
@@ -173,7 +183,7 @@ class AdvisoryLocksKnown:
 @CHANNEL.message("passed")
 @dataclass(frozen=True, slots=True)
 class Passed:
-    """A message of `query.locking` that the daemon relays to or from another node's SQL process."""
+    """A lock request or reply (`query.locking`) that the daemon relays to or from another node's SQL process."""
 
     tunnel: int
     payload: bytes
@@ -182,7 +192,10 @@ class Passed:
 @CHANNEL.message("closed")
 @dataclass(frozen=True, slots=True)
 class Closed:
-    """From the daemon, reports that a lock tunnel has closed. From the SQL process, requests closing it."""
+    """A message about closing a tunnel, the connection that carries lock messages to another node.
+
+    From the daemon it reports that the tunnel has closed; from the SQL process it requests that.
+    """
 
     tunnel: int
 
@@ -194,7 +207,10 @@ INSTANCE_PREFIX = "pg:"
 @CHANNEL.message("ask-holder")
 @dataclass(frozen=True, slots=True)
 class AskHolder:
-    """A request of `query.shards.messages`. These have a pair of sockets of their own, and go both ways."""
+    """Carries a request for a shard-storing server (`query.shards.messages`) between two processes of a node.
+
+    These messages have a socket pair of their own, and go both ways.
+    """
 
     number: int
     seconds: float

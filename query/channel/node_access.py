@@ -1,4 +1,4 @@
-"""The SQL process's `query.access.Access`: it reads the tables directly, and calls the daemon for everything else.
+"""The SQL process's access to its node: it reads the tables directly, and calls the daemon for everything else.
 
 The daemon proposes all writes; see docs/design/sql.md.
 """
@@ -67,7 +67,10 @@ TOGETHER_BYTES_MAX = 16 * 1024
 
 @dataclass(slots=True)
 class _Waiting:
-    """A task that waits for the daemon's reply. An event or a timeout per call would each double the cost."""
+    """A task that is suspended until the daemon replies to its request.
+
+    It is woken directly, because a trio event or timeout per request would each double the request's cost.
+    """
 
     task: trio.lowlevel.Task
     deadline: float
@@ -92,7 +95,7 @@ class _Waiting:
 
 
 class _PendingCallback:
-    """A pending call whose reply goes to a callback instead of a waiting task."""
+    """A pending request to the daemon whose reply goes to a callback instead of a waiting task."""
 
     __slots__ = ("_tell", "deadline", "entry", "is_blind")
 

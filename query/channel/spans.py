@@ -1,4 +1,4 @@
-"""Spans on their way from the SQL process to the daemon.
+"""Queue the tracing spans of SQL statements, and send them from the SQL process to the daemon.
 
 The process sends one batch at a time, and only after the socket has taken the previous one. While the queue is full it
 samples no further statement, so a daemon that does not read costs the process no memory.
@@ -37,7 +37,7 @@ def read_batch(batch: SpanBatch) -> tuple[Span, ...]:
 
 
 class SpanQueue:
-    """The finished spans of the SQL process."""
+    """A bounded queue of finished tracing spans that the SQL process has yet to send to the daemon."""
 
     def __init__(self) -> None:
         self._sampler = Sampler(random.Random(), per_second_max=STATEMENTS_PER_SECOND_MAX)

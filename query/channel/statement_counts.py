@@ -1,7 +1,8 @@
-"""Counts of SQL statements by role, in the memory that the database process shares with the daemon.
+"""Counts of SQL statements by role, in the memory that the SQL process shares with the daemon.
 
 The daemon reads them without a message, so they are current while the process is busy and complete after it is killed.
-They follow the lease in its file: each slot holds a count of 8 bytes and the name of a role, padded with NUL.
+They are stored after the read lease in the same shared file: each slot holds an 8-byte count and a NUL-padded role
+name.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ FILE_BYTES = FIRST_SLOT_AT + (1 + ROLES_MAX) * SLOT_BYTES
 
 
 class StatementCounts:
-    """One end of the shared counts. The descriptor may be closed afterwards."""
+    """Per-role counts of SQL statements in shared memory, which the SQL process increments and the daemon reads.
+
+    The caller may close the memory's file descriptor after construction.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self._memory = memoryview(mmap.mmap(descriptor, 0))

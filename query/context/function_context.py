@@ -31,7 +31,7 @@ class Activity:
 
 
 class AdvisoryKey(Protocol):
-    """An advisory lock in one mode."""
+    """The identity of an advisory lock (database and key), and whether it is shared or exclusive."""
 
     @property
     def database(self) -> int: ...

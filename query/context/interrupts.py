@@ -41,11 +41,11 @@ TRIES = 2
 
 
 class CpuBudgetExceeded(Exception):
-    """The call used up its CPU time before it had a result."""
+    """Raised when a function that was called with a CPU time limit reaches it before returning."""
 
 
 class Deadline:
-    """The time at which a job has to stop, on the monotonic clock. Any thread may move it."""
+    """The monotonic time at which a statement's running work must be interrupted. Any thread may change it."""
 
     def __init__(self, at: float) -> None:
         self.at = at
@@ -70,7 +70,7 @@ class Deadline:
 
 
 class CpuBudget(Deadline):
-    """The deadline of a job on the event loop. It counts CPU time, so it does not depend on the machine's load.
+    """A limit on how long SQL work may occupy the event loop. It counts CPU time, so machine load does not affect it.
 
     Args:
         sqlite_until: A monotonic time after which SQLite is stopped even if CPU time is left, as on a slow disk.

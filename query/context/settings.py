@@ -12,7 +12,10 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """PostgreSQL's parameters of the same names; the defaults are those of its own `initdb` with the C locale."""
+    """The session settings that affect how values are parsed and printed, such as TimeZone and DateStyle.
+
+    The defaults are those of PostgreSQL's `initdb` with the C locale.
+    """
 
     time_zone: str = "UTC"
     date_style: str = "ISO"  # ISO, SQL, Postgres or German

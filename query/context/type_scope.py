@@ -1,4 +1,4 @@
-"""The catalog in which a statement is being bound, for code that has only the oid of a user-defined type.
+"""A context variable with the current statement's catalog, for code that has only the oid of a user-defined type.
 
 An oid tells what kind of type it is, but names and labels are in the catalog, and differ between transactions.
 """

@@ -1,4 +1,4 @@
-"""COMMENT ON.
+"""Plan COMMENT ON, which sets or removes a catalog object's description.
 
 Source: PostgreSQL 15, `comment.c` (CommentObject).
 """

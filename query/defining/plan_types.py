@@ -22,7 +22,10 @@ DEFAULT_STEP = 1000
 
 @dataclass(frozen=True, slots=True)
 class DefaultSharding:
-    """The session's `freecloud.default_sharding`, `default_shard_step` and `default_shard_map`."""
+    """The session's settings for sharding new tables that have no sharding options of their own.
+
+    They are `freecloud.default_sharding`, `default_shard_step` and `default_shard_map`.
+    """
 
     strategy: str = "off"
     step: int = DEFAULT_STEP

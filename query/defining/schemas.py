@@ -31,7 +31,7 @@ WITHOUT_MEANING = frozenset({"tablespace", "strategy", "oid"})
 
 
 class DraftedNames:
-    """`ObjectNames` for the elements of CREATE SCHEMA, which name relations that the session does not know yet."""
+    """Resolves `regclass` names inside CREATE SCHEMA, including the relations that the same statement creates."""
 
     def __init__(self, draft: Draft, known: ObjectNames) -> None:
         self._draft = draft

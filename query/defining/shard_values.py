@@ -1,4 +1,4 @@
-"""Read and write the values of `shard_step` and `shard_map`."""
+"""Parse and format the table options `shard_step` (a key range's width) and `shard_map` (key values to shard names)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The storage parameters that shard a table, and the changes that a sharded table refuses."""
+"""Apply the sharding options of CREATE and ALTER TABLE, and reject DDL that a sharded table does not support."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The functions and operators of extensions, as lines in the formats of `query/resolution/*.tsv`."""
+"""The signatures of extensions' functions and operators, in the same TSV formats as the built-in ones.
+
+Those are in `query/resolution/*.tsv`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """The names by which stored expressions and views refer to the functions and types of extensions.
 
-They are qualified by `STORED_SCHEMA`, so that neither the search path nor renaming a schema changes their meaning.
+They are qualified by a fixed placeholder schema (`STORED_SCHEMA`), so that neither the search path nor renaming a
+schema changes their meaning.
 """
 
 from __future__ import annotations

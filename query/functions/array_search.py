@@ -132,7 +132,7 @@ def width_bucket(kinds: Kinds, value: Value, thresholds: bytes) -> int:
 
 
 class _Elements:
-    """`array_agg`."""
+    """The accumulator for `array_agg` of non-array values."""
 
     def __init__(self) -> None:
         self.elements: list[Value] = []

@@ -64,7 +64,10 @@ def similarity(first: str, second: str) -> float:
 
 
 class _Extent:
-    """A run of a text's trigrams that grows at its end, and drops its beginning whenever that improves the match."""
+    """A sliding window over a text's trigrams, with which `word_similarity` finds the best-matching substring.
+
+    It grows at its end, and drops its beginning whenever that improves the match.
+    """
 
     def __init__(self, wanted: frozenset[str], trigrams: Sequence[str], starts: set[int] | None) -> None:
         self._wanted, self._trigrams, self._starts = wanted, trigrams, starts

@@ -45,7 +45,10 @@ class ParameterClause:
 
 @dataclass(frozen=True, slots=True)
 class FunctionOption:
-    """A clause such as STABLE, which is ("volatility", "s"). The names are fields of `definitions.Function`."""
+    """A clause of CREATE or ALTER FUNCTION as a name and a value: STABLE is ("volatility", "s").
+
+    The names are fields of `query.catalog.definitions.Function`.
+    """
 
     name: str
     value: str | bool | float

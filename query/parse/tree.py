@@ -53,7 +53,7 @@ class Logic:
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """IS NULL, TRUE, FALSE, UNKNOWN."""
+    """The syntax node for an IS [NOT] NULL, TRUE, FALSE or UNKNOWN test."""
 
     operand: Expression
     what: str
@@ -397,7 +397,7 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """ON CONFLICT."""
+    """The ON CONFLICT clause of an INSERT."""
 
     columns: tuple[Expression, ...]
     where: Expression | None

@@ -34,7 +34,7 @@ Piece = Columns | TextRows | Done | ServerNotice | CopiedRow
 
 
 class PgClient:
-    """One session at a server; used by one task at a time."""
+    """An async client connection to a PostgreSQL-protocol server. One task uses it at a time."""
 
     def __init__(self, stream: ByteStream, protocol: ClientProtocol) -> None:
         self._stream = stream

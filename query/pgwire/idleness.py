@@ -10,7 +10,10 @@ from query.pgwire.socket_transport import SocketTransport
 
 
 class IdleWatch:
-    """One connection's idle-in-transaction timeout. It counts from the first idle poll, so it never fires early."""
+    """Enforces one connection's idle-in-transaction timeout by periodic checks.
+
+    It counts from the first check that finds the session idle, so it never fires early.
+    """
 
     def __init__(self, protocol: ServerProtocol, line: SocketTransport, session: Session) -> None:
         self._protocol = protocol

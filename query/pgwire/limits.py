@@ -12,7 +12,10 @@ from query.limits import Limit
 
 @dataclass(frozen=True, slots=True)
 class WireLimits:
-    """The limits of the PostgreSQL server. The first three apply across connections, and the rest to each one."""
+    """The PostgreSQL-protocol server's limits, such as on connections, message sizes and prepared statements.
+
+    The limits on connections and wrong passwords apply across connections, and the rest to each one.
+    """
 
     connections_max: int = 200  # PostgreSQL's max_connections; beyond it 53300
     connections_a_role_max: int = 50  # but for superusers

@@ -41,7 +41,7 @@ class Accounts(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Secrets:
-    """The server's inputs to a SCRAM exchange. All but `binding` must be unpredictable."""
+    """The server's inputs to a SCRAM login: an unpredictable salt and nonce, and the TLS channel binding data."""
 
     server_salt: bytes  # the same for all logins, and after a restart
     nonce: bytes

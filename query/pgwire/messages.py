@@ -38,7 +38,7 @@ class Parse:
 
 @dataclass(frozen=True, slots=True)
 class Bind:
-    """A portal: a statement with its parameters, ready to be executed."""
+    """The Bind message, which creates a portal from a prepared statement and parameter values."""
 
     portal: str
     statement: str

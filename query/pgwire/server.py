@@ -55,7 +55,7 @@ LEAVING_S, LEAVING_AT_ONCE = 0.001, 20
 
 
 class RelayedSession(ABC):
-    """A session that another server runs. The caller calls `close` whatever happens."""
+    """A client session that is proxied to an external PostgreSQL server. The caller must always call `close`."""
 
     @abstractmethod
     async def connect(self) -> int:
@@ -101,7 +101,7 @@ class WireStatistics:
 
 
 class PgServer:
-    """Serves sessions on any number of listeners.
+    """The PostgreSQL wire protocol server, which serves client sessions on any number of listening sockets.
 
     Args:
         server_salt: A secret of this server that survives its restarts.

@@ -154,9 +154,9 @@ class SocketTransport:
 
 
 class _FastPathResponder:
-    """Answers fast-path requests without waking the connection's task.
+    """Answers repeated executions of prepared statements from a socket callback, without waking the connection's task.
 
-    The reactor sends the replies after it has served all ready sockets.
+    The socket polling loop (the reactor) sends the replies after it has served all ready sockets.
 
     Args:
         seconds: The client's idle timeout.

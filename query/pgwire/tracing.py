@@ -35,7 +35,7 @@ _OPERATION = re.compile(
 
 
 class StatementTracer:
-    """Records the spans of one connection, by wrapping the handlers of its messages."""
+    """Records tracing spans for one connection's SQL statements, by wrapping its protocol message handlers."""
 
     def __init__(self, queue: SpanQueue, conversation: Conversation, database: str) -> None:
         self._queue = queue

@@ -44,7 +44,7 @@ _programs: dict[tuple[str, tree.Header], tree.Program] = {}
 
 @dataclass(frozen=True, slots=True)
 class TriggerCall:
-    """One firing of a row trigger. The rows have the table's visible columns."""
+    """The inputs of one call of a row trigger's function. OLD and NEW omit dropped and hidden columns."""
 
     trigger: Trigger
     table: Table

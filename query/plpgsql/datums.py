@@ -1,4 +1,4 @@
-"""The types of variables, and conversions of values to them."""
+"""The declared types of PL/pgSQL variables, and the conversion of assigned values to those types."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def within_sql(error: SqlError, text: str, context: str) -> SqlError:
 
 
 class Frame:
-    """The state of one call.
+    """The stack frame of one PL/pgSQL call: its variables' values and types, and the current line.
 
     Args:
         title: Returns the name of the function for CONTEXT lines.
@@ -183,7 +183,7 @@ class Frame:
 
 
 class VisibleVariables:
-    """The variables that one embedded statement can name."""
+    """Looks up the PL/pgSQL variables that are in scope for one SQL statement of a function body."""
 
     __slots__ = ("_frame", "_sql", "on_conflict")
 
@@ -207,7 +207,7 @@ class VisibleVariables:
 
 
 class UsingValues:
-    """The parameters of EXECUTE."""
+    """The USING values of a PL/pgSQL EXECUTE, which the dynamic statement reads as $1, $2, …."""
 
     def __init__(self, values: Sequence[Datum]) -> None:
         self._values: dict[tuple[str, ...], Datum] = {(f"${number}",): value for number, value in enumerate(values, 1)}

@@ -29,7 +29,7 @@ _callers: ContextVar[tuple[Frame, ...]] = ContextVar("plpgsql_callers", default=
 
 
 class Interpreter(Frame):
-    """Runs one call. `returned` holds the value of RETURN afterwards."""
+    """Executes the body of a PL/pgSQL function or DO block once. `returned` then holds the value of RETURN."""
 
     def __init__(self, host: Host, program: tree.Program, title: Callable[[], str], results: Results) -> None:
         super().__init__(host, program, title)

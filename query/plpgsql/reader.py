@@ -35,7 +35,7 @@ def is_token(token: Token, *texts: str) -> bool:
 
 
 class BodyReader(TypeNames):
-    """A position in a function's body, and the variables that are visible there."""
+    """The base of the PL/pgSQL parser: a token cursor over a function's body that tracks the variables in scope."""
 
     def __init__(self, body: str, header: Header) -> None:
         tokens = list(islice(each_token(body), TOKENS_MAX))

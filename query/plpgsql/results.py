@@ -41,7 +41,7 @@ async def values_of(host: Host, given: Fields, wanted: Fields) -> Row:
 
 
 class Results:
-    """The rows of one call.
+    """Collects the rows that one call of a PL/pgSQL function returns, and checks them against its result type.
 
     Args:
         type_: The result type. With several output parameters, it has a field for each.

@@ -20,7 +20,7 @@ STACKED_ITEMS = (
 
 
 class SimpleStatements(BodyReader):
-    """Each method reads one statement, from its first word up to its semicolon."""
+    """Parser for the PL/pgSQL statements that contain no others, each from its first word up to its semicolon."""
 
     def is_assignment(self) -> bool:
         count = 1

@@ -15,9 +15,9 @@ TRIGGER_VARIABLES = (
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The facts about a function that decide how its body is parsed. The defaults describe a DO block.
+    """The facts about a PL/pgSQL function that decide how its body is parsed. The defaults describe a DO block.
 
-    The first slots are the parameters, then FOUND, then `TRIGGER_VARIABLES` in a trigger function.
+    Variables are numbered starting with the parameters, then FOUND, then NEW, OLD and the like in a trigger function.
     """
 
     name: str = "inline_code_block"
@@ -65,7 +65,7 @@ class Namespace:
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Sql:
-    """An embedded statement or expression."""
+    """The text of an SQL statement or expression inside a PL/pgSQL body, with the variables in scope there."""
 
     text: str
     names: Namespace
@@ -91,7 +91,7 @@ class Into:
 
 @dataclass(frozen=True, slots=True)
 class Dynamic:
-    """EXECUTE text USING values."""
+    """Dynamic SQL in PL/pgSQL: `EXECUTE text USING values`."""
 
     text: Sql
     using: tuple[Sql, ...]
@@ -241,7 +241,7 @@ class Assert:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """An SQL statement, or EXECUTE."""
+    """A PL/pgSQL statement that runs static SQL or a dynamic EXECUTE, with an optional INTO clause."""
 
     line: int
     query: Sql | Dynamic

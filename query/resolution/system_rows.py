@@ -123,7 +123,7 @@ def system_relations() -> Iterable[SystemRelation]:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """The data file of one system table: its text, and each column's parser and usual value."""
+    """The bundled data file with one system table's built-in rows: its text, and each column's parser and default."""
 
     text: str
     readers: tuple[Callable[[str], Value], ...]

@@ -48,7 +48,7 @@ class CannotEmulate(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Clause:
-    """A condition that is evaluated as soon as all relations in `sources` are joined."""
+    """A WHERE or join condition in an emulated PostgreSQL plan, evaluated once all of its relations are joined."""
 
     test: Bound
     sources: Sources
@@ -84,7 +84,7 @@ class JoinProblem:
     """The join-planning input of one SELECT: relations, conditions, equivalence classes and special joins.
 
     Raises:
-        Unknown: FROM has anything other than a few tables and LATERAL subqueries, or an outer join has several
+        CannotEmulate: FROM has anything other than a few tables and LATERAL subqueries, or an outer join has several
             relations on its nullable side.
     """
 

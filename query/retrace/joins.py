@@ -20,7 +20,7 @@ NULL = b"\x01"
 
 
 class Rows:
-    """Produces the rows of the scan and join nodes in one SELECT's emulated plan.
+    """Runs a SELECT's scans and joins in the order that PostgreSQL would, to find which error it would raise first.
 
     Args:
         columns: All columns that the query references.

@@ -62,7 +62,7 @@ def _aggregates(values: Iterable[Bound]) -> list[Aggregated]:
 
 
 class Select:
-    """A SELECT with its emulated PostgreSQL plan."""
+    """A SELECT with the plan that PostgreSQL would choose, emulated to find which error it would raise first."""
 
     def __init__(self, query: BoundQuery, body: BoundSelect, catalog: Catalog) -> None:
         self._query, self._body = query, body

@@ -51,7 +51,7 @@ def query_of(body: BoundSelect) -> BoundQuery:
 
 
 class Values:
-    """Evaluates expressions row by row during one emulated execution of a query.
+    """Evaluates expressions row by row, while a query is replayed in PostgreSQL's order to find its first error.
 
     Methods raise the expression's `SqlError`, or `CannotEmulate` if the emulation gives up.
 

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Datum:
-    """A value in stored form, with its type.
+    """A typed value in a user-defined function, such as a variable or an argument, represented as SQLite stores it.
 
     A row has the type RECORD. It is given either by `fields`, or packed in `value` (`query.values.record_form`).
     """
@@ -39,7 +39,7 @@ class Datum:
 
 
 class Variables(Protocol):
-    """The names that a statement may use as parameters."""
+    """Looks up the variables and arguments of a user-defined function for the SQL statements in its body."""
 
     def find(self, parts: tuple[str, ...]) -> Datum | None:
         """Return the current value of `x`, `label.x`, `record.field` or `("$1",)`; None if it is no variable."""
@@ -47,7 +47,7 @@ class Variables(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of one statement."""
+    """The columns, rows, row count and command tag of an SQL statement that a function or DO block has run."""
 
     columns: tuple[ResultColumn, ...] | None  # None if it returns no rows
     rows: Sequence[Row]
@@ -56,7 +56,7 @@ class Result:
 
 
 class Host(Protocol):
-    """Executes statements for procedural code. Plans are cached by their text."""
+    """The interface through which functions and DO blocks run SQL in their session. Plans are cached by SQL text."""
 
     @property
     def catalog(self) -> Catalog:
@@ -107,7 +107,7 @@ class Host(Protocol):
 
 
 class SessionHost(Host, Protocol):
-    """A session's host, with the calls that its SQLite connection makes."""
+    """Extends `Host`, through which user-defined functions run SQL, with the callbacks by which SQLite calls them."""
 
     def call(self, shape: Value, *arguments: Value) -> Value | list[Row]:
         """Call a user-defined function; see `query.bound.routine_calls`."""

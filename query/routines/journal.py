@@ -1,4 +1,4 @@
-"""Remembers the calls that a statement has made, so that it can begin again without repeating them.
+"""Records the results of a statement's function calls, so that it can restart without repeating them.
 
 SQLite cannot pause a statement. When a function has to write or wait, the statement is therefore abandoned, the session
 makes the call, and the statement begins again. The journal then answers every call up to that one, those of volatile
@@ -23,7 +23,7 @@ ENTRY_BYTES = 200
 
 
 class Journal:
-    """The calls of one statement."""
+    """Records the results of one SQL statement's function calls, and replays them if the statement restarts."""
 
     def __init__(self) -> None:
         self._kept: dict[bytes, list[Any]] = {}  # results that outlast a restart

@@ -19,7 +19,7 @@ from query.routines.signatures import value_type
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """One function, as it would take the arguments of a call."""
+    """A candidate in function overload resolution, with the call's arguments mapped to its parameters."""
 
     function: Function | None  # None: a built-in one
     takes: tuple[int, ...]  # for the given arguments, in the call's order

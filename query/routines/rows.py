@@ -1,4 +1,4 @@
-"""Converts between the forms of a composite value."""
+"""Converts row values for user-defined functions: from separate fields to one packed value, or to other types."""
 
 from __future__ import annotations
 

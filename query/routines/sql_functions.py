@@ -33,7 +33,7 @@ statements_of = lru_cache(200)(split)
 
 
 class Arguments:
-    """The arguments of one call, by number and by name."""
+    """The arguments of one call of an SQL-language function, which its body looks up as `$1` or by name."""
 
     on_conflict = "use_column"
 

@@ -1,4 +1,4 @@
-"""Sharded tables. The Raft log orders every transaction, and older rows are stored on holders.
+"""Sharded SQL tables: one Raft log orders all transactions, but older rows are stored only on some servers.
 
 - A *holder* is a node or an attached PostgreSQL server that stores shards.
 - The *buffer* has the recently changed rows, on every trusted node. Holders *drain* it by copying those rows.

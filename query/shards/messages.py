@@ -1,6 +1,6 @@
-"""Requests to the holders of shards, and their responses.
+"""The requests to shard holders (the nodes and external servers that store shards), and their responses.
 
-Rows and values are msgpack lists in the form that the stored table has (`query.store.columns`).
+Rows and values are msgpack lists, with each value as SQLite stores it (`query.store.columns`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ HOLDER = Codec(Limits(total_bytes_max=1000 * 1024, text_bytes_max=512 * 1024, it
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The rows that a reader wants, and the copies that are valid for its snapshot."""
+    """The table and shards that a read asks for, and the Raft log indexes between which a replica can serve it."""
 
     table: int
     shards: tuple[int, ...]
@@ -33,7 +33,7 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """A filter that a holder may apply. The reader checks the rows again, so a holder may also ignore it."""
+    """A column filter in a shard scan request. The serving node may ignore it, because the reader filters again."""
 
     column: int  # 0: `_id`
     operator: str  # <, <=, >, >=, "in", or "key": like "in", but on the column's `columns.compared` form
@@ -43,7 +43,10 @@ class Comparison:
 @HOLDER.message("shards.scan")
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """Read one page of rows, ordered by `_id` and shard. Any valid copy can return the next page."""
+    """A request for one page of a sharded table's rows, ordered by row id and shard.
+
+    Any replica that is valid for the reader's snapshot can return the next page.
+    """
 
     scope: Scope
     columns: tuple[int, ...]  # a column that the copy does not have yet is NULL
@@ -63,7 +66,7 @@ class Page:
 @HOLDER.message("shards.unusable")
 @dataclass(frozen=True, slots=True)
 class Unusable:
-    """The holder's copy is not valid for this scope, so the reader has to try another holder."""
+    """The reply that a replica cannot serve these shards at the reader's snapshot, so the reader must try another."""
 
     why: str
     is_too_new: bool = False  # the horizon has passed the reader's snapshot, or its node lags
@@ -72,7 +75,10 @@ class Unusable:
 @HOLDER.message("shards.poll")
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """The leader asks for a `Report`. The holder also starts to copy, drain and delete as the shard map requires."""
+    """The Raft leader's request for a progress report from a node or external server that may store shards.
+
+    It also makes the receiver fetch newly assigned shards, copy in recent changes, and delete obsolete rows.
+    """
 
     version: int  # of the leader's shard map; the report is based on this version or a later one
     horizon: int  # of the leader's shard map
@@ -96,7 +102,7 @@ class Report:
 @HOLDER.message("shards.measure")
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """Ask for `Sizes`."""
+    """A request for the row counts and byte sizes of the shards that a node or external server stores."""
 
     table: int = 0  # 0: all tables
 
@@ -111,17 +117,20 @@ class Sizes:
 @HOLDER.message("shards.erase")
 @dataclass(frozen=True, slots=True)
 class Erase:
-    """Drop the schema of an attached instance that the shard map does not name. The response is `Erased`."""
+    """A request to drop this cluster's schema from an external PostgreSQL server that is assigned no shards.
+
+    The response is `Erased`.
+    """
 
 
 @HOLDER.message("shards.erased")
 @dataclass(frozen=True, slots=True)
 class Erased:
-    """The instance has no shards of this mesh."""
+    """The reply to `Erase`: the external PostgreSQL server now stores no shards of this cluster."""
 
 
 class Holders(Protocol):
-    """The transport to all holders."""
+    """The interface for sending a request to any shard holder: a node or external server that stores shards."""
 
     @property
     def local(self) -> str:

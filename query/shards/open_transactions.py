@@ -1,4 +1,7 @@
-"""Track the log indexes at which this node's open transactions began, so that later changes stay buffered."""
+"""Track the Raft log index at which each of this node's open transactions began.
+
+Later changes to sharded tables must stay in the replicated buffer of recent changes, for conflict detection.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,9 @@ from collections.abc import Callable
 
 
 class OpenTransactions:
-    """The starting log indexes of this node's open transactions. Thread-safe.
+    """The Raft log indexes at which this node's open transactions began. Thread-safe.
 
-    The index is read under the lock, so a transaction never begins below an index that was reported.
+    The oldest is reported to the leader. Indexes are read under a lock, so no transaction begins below a reported one.
     """
 
     def __init__(self) -> None:

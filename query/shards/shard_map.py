@@ -1,4 +1,4 @@
-"""The replicated record of which holders store each shard, and how current their copies are."""
+"""The Raft-replicated record of which nodes or external servers store each shard, and how current they are."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ INSTANCE_PREFIX = "pg:"
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A node or an attached instance that stores shards, as it last reported."""
+    """The shard map's record of a node or external server that stores shards, with its last reported progress."""
 
     id: str
     as_of: int = 0  # it has a durable copy of all changes up to this log index; it falls if the file is lost
@@ -28,7 +28,7 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The copies of one shard. Holders are positions in `ShardMap.holders`."""
+    """The placement of one shard: the servers that store or are receiving it, as indexes into `ShardMap.holders`."""
 
     holders: tuple[int, ...] = ()  # with a complete copy
     target: tuple[int, ...] = ()  # during a move, the incoming holders and those that stay for now; else empty
@@ -37,7 +37,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class NamedShard:
-    """A shard that a directory maps values to."""
+    """A user-named shard and its placement. A table's `shard_map` option assigns shard key values to it by name."""
 
     number: int  # `keys.named_shard`
     name: str
@@ -48,7 +48,7 @@ class NamedShard:
 @SHARD_MAP.message("shards.map")
 @dataclass(frozen=True, slots=True)
 class ShardMap:
-    """All shards at one log index."""
+    """The placement and replication progress of all shards, as of one Raft log index."""
 
     version: int = 0  # the index of the last change to anything but `horizon`, floors and the holders' reports
     horizon: int = 0  # a transaction that began below this index cannot commit; holders copy up to it

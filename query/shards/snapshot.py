@@ -1,6 +1,7 @@
 """Read the replicated state of sharded tables, within the connection's current read transaction.
 
-The first entry about a sharded table creates these tables in the store:
+Recent changes are in a *buffer* on every trusted node, and older rows are on *holders*, the servers that store shards.
+The first Raft log entry about a sharded table creates these SQLite tables:
 
     shard_map       the `ShardMap`, and the entry that last changed it
     shard_tables    for each table: the next `_id`, the first `_id` after TRUNCATE, whether rows were trimmed since, and
@@ -52,7 +53,7 @@ MORE_TO_TRIM = "more"
 
 @dataclass(frozen=True, slots=True)
 class TableSnapshot:
-    """One sharded table at one log index."""
+    """The metadata for reading a sharded table at one Raft log index, such as shard placement and the last TRUNCATE."""
 
     table: int
     index: int

@@ -1,7 +1,8 @@
-"""The log entries that change the shard map, and their deterministic effect on it.
+"""The Raft log entries that change the shard map (which servers store each shard), and how nodes apply them.
 
-These rules are the last guard of the data, whatever the leader proposes. Rows leave the buffer only when every holder
-of their shard has just reported them, and a shard with trimmed rows loses a holder only while another has a valid copy.
+These deterministic rules prevent data loss, whatever the leader proposes. Rows leave the replicated buffer of recent
+changes only when every replica of their shard has just reported having them. From then on, the shard loses a replica
+only while another is valid.
 """
 
 from __future__ import annotations
@@ -28,7 +29,11 @@ PROBLEM_MAX = 300
 @SQL.message("sql.shards.advance")
 @dataclass(frozen=True, slots=True)
 class Advance:
-    """Raise the horizon, and the floor of each shard whose holders have all reported. The buffer is then trimmed."""
+    """A Raft log entry that records shard replicas' progress, so that nodes can trim their buffer of recent changes.
+
+    It raises the horizon (the lowest log index at which a committing transaction may have begun), and the floor (the
+    index that all replicas have reached) of each shard whose replicas have all reported.
+    """
 
     version: int  # of the map that the reports were collected for
     horizon: int
@@ -38,7 +43,7 @@ class Advance:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """A new `Place` for some shards, with holders by id."""
+    """A new placement for some shards: the ids of the servers that store them, and of the targets of any move."""
 
     shards: tuple[int, ...]
     holders: tuple[str, ...]
@@ -48,7 +53,7 @@ class Assignment:
 @SQL.message("sql.shards.assign")
 @dataclass(frozen=True, slots=True)
 class Assign:
-    """Start, finish or abandon moves, and drop holders."""
+    """A Raft log entry that changes shard placement: it starts, finishes or abandons moves, and drops replicas."""
 
     version: int  # of the map that it was computed from
     assignments: tuple[Assignment, ...]
@@ -58,7 +63,10 @@ class Assign:
 @SQL.message("sql.shards.pin")
 @dataclass(frozen=True, slots=True)
 class Pin:
-    """Restrict a named shard to these holders, or lift the restriction if there are none. The leader then moves it."""
+    """A Raft log entry that restricts a user-named shard to the given servers, to which the leader then moves it.
+
+    An empty list lifts the restriction.
+    """
 
     name: str
     holders: tuple[str, ...]
@@ -67,7 +75,10 @@ class Pin:
 @SQL.message("sql.shards.forget")
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """Give up the trimmed rows of shards that have no valid copy. Their rows in the buffer remain."""
+    """A Raft log entry that accepts the loss of shards with no valid replica.
+
+    Only their rows that are still in the replicated buffer of recent changes remain.
+    """
 
     version: int  # of the map in which no valid copy was found
     shards: tuple[int, ...]
@@ -77,7 +88,7 @@ MapEntry = Advance | Assign | Pin | Forget
 
 
 class _Reports:
-    """The reports in one entry."""
+    """The progress reports of shard-storing servers that one Raft log entry carries, indexed by server id."""
 
     def __init__(self, current: ShardMap, copied: Iterable[Holder]) -> None:
         self._horizon = current.horizon

@@ -27,7 +27,7 @@ merged through Python, where a statement can be ended."""
 
 
 class Connections(apsw.VFS):
-    """Opens connections to the store's file, and serves as the VFS for their temporary files."""
+    """Opens SQLite connections to the node's replicated tables, and is the VFS that encrypts their temporary files."""
 
     def __init__(self, path: str, key: bytes, spill: Spill) -> None:
         self._path, self._key, self._spill = path, key, spill

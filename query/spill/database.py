@@ -29,7 +29,10 @@ NEVER_PAGES = 2**31 - 1
 
 
 class SpillDatabase:
-    """The database `spill` of one connection. It counts towards `sql_spill_mib` from `attach` until `detach`."""
+    """A temporary on-disk SQLite database, attached to one connection as `spill`, for tables that outgrow memory.
+
+    While attached, it counts towards the limit on temporary disk space (`sql_spill_mib`).
+    """
 
     def __init__(self, connection: apsw.Connection, spill: Spill) -> None:
         self._sqlite, self._spill = connection, spill

@@ -1,4 +1,4 @@
-"""The view `db_instances`. A role sees the attached instances on which it has the CONNECT privilege."""
+"""The system view `db_instances`: the attached external PostgreSQL servers on which the role has CONNECT."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ HIDDEN = frozenset({1260, 2964})
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of objects with privileges."""
+    """An object kind for the `has_…_privilege` functions, such as tables: its privileges and how to look one up."""
 
     letters: dict[str, str]
     find: Callable[[CatalogContext, str], int]

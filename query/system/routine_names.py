@@ -1,4 +1,4 @@
-"""Finds and writes the names of user-defined functions."""
+"""Looks up user-defined functions by name or OID, and prints their names as `regproc` and `regprocedure` do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Functions of sequences.
+"""The SQL functions on sequences, such as `nextval`, `currval` and `setval`.
 
 Source: PostgreSQL 15, section 9.17; `sequence.c`.
 """

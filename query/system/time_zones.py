@@ -1,4 +1,4 @@
-"""The views of time zones, which show the rows of the functions with the same names.
+"""The system views `pg_timezone_names` and `pg_timezone_abbrevs`.
 
 Source: PostgreSQL 15, sections 54.31 and 54.32.
 """

@@ -1,4 +1,7 @@
-"""Carry out referential actions with the triggers of the tables that they change, in the order of `Cascades`."""
+"""Run foreign key actions such as ON DELETE CASCADE, firing the triggers of the tables that they change.
+
+The order is the same as without triggers (`query.execution.writing.cascades`).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from query.types import VOID
 
 
 class Actions:
-    """Follows the foreign keys from the rows that one statement has written."""
+    """Runs the foreign key actions and checks for the rows that one statement wrote, firing triggers as it goes."""
 
     def __init__(self, steps: Steps, calls: Calls) -> None:
         self._steps, self._calls = steps, calls

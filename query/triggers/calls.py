@@ -21,7 +21,7 @@ from query.types import NUMERIC, Value
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """The change of one row. The values are in stored form."""
+    """The insert, update or delete of one row for which triggers may fire, with OLD and NEW as SQLite stores them."""
 
     plan: TableTriggers
     kind: str  # insert, update, delete

@@ -1,4 +1,4 @@
-"""The names that the WHEN condition of a trigger can use."""
+"""Build the name scope, with OLD and NEW, in which a trigger's WHEN condition is resolved."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ POSTPONED_MAX = 50_000
 
 
 class AfterCopy:
-    """The pending calls of one COPY."""
+    """The AFTER trigger calls that one COPY FROM postpones until its last row is written."""
 
     def __init__(self) -> None:
         self._calls: Postponed = []

@@ -1,4 +1,4 @@
-"""Decide whether a change can fire triggers, and plan the extra queries that BEFORE triggers need."""
+"""Decide whether a DML statement can fire triggers, and plan the extra queries that BEFORE triggers need."""
 
 from __future__ import annotations
 

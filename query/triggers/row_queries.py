@@ -1,4 +1,4 @@
-"""Queries over single rows that are passed as parameters: generated columns, checks, WHEN and RETURNING."""
+"""Build SQLite queries that evaluate generated columns, CHECK, WHEN and RETURNING for a row passed as parameters."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ def live_columns(table: Table) -> list[Column]:
 
 
 class RowEmitter(ChangeEmitter):
-    """Generates the SQLite query that evaluates expressions over rows passed as parameters.
+    """Generates the SQLite query that evaluates expressions over rows passed as parameters, such as OLD and NEW.
 
-    After the first `parameters`, it takes for each of the `sources` a row: number, stamp and values in stored form.
+    The statement's own parameters come first. Then each row in `sources` follows as its id, version and column values.
     """
 
     def __init__(self, catalog: Catalog, table: Table, sources: Sequence[int], parameters: int = 0) -> None:

@@ -1,4 +1,4 @@
-"""Write the rows of a change one by one, each after its BEFORE triggers."""
+"""Write the rows of an INSERT, UPDATE or DELETE one by one, each after its BEFORE triggers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ OldRows = Mapping[int, tuple[int, Row]]
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """A change whose rows are written. Its references are not checked yet."""
+    """The rows that an INSERT, UPDATE or DELETE has written, before their foreign keys are checked."""
 
     change: Changed
     before: dict[int, Row]  # see `ConstraintChecker.keys_before`
@@ -54,7 +54,7 @@ def identified(row: Row) -> ChangedRow:
 
 
 class RowWriter:
-    """Carries out one change that has BEFORE triggers. Existing rows are locked before it is given them."""
+    """Writes the rows of one DML statement, firing BEFORE triggers for each. The caller locks existing rows first."""
 
     def __init__(self, steps: Steps, calls: Calls, written: EmittedChange, inputs: Sequence[Value]) -> None:
         assert written.firing is not None and written.firing.proposed is not None, "it has BEFORE triggers"

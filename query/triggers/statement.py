@@ -1,4 +1,4 @@
-"""Carry out a statement that can fire triggers: its parts in order, then referential actions, then AFTER triggers."""
+"""Run a statement that can fire triggers: its CTEs and main DML, then foreign key actions, then AFTER triggers."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ async def run_with_triggers(transaction: Transaction, plan: Plan, inputs: Sequen
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """The result of a step that finds the rows of some parts."""
+    """The rows that a statement with triggers will modify: those already written, and those awaiting BEFORE
+    triggers.
+    """
 
     applied: list[tuple[Applied, OldRows]] = field(default_factory=list)  # the parts without BEFORE triggers
     proposed: list[Row] = field(default_factory=list)  # by the last part, if it has some

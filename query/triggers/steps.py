@@ -1,4 +1,4 @@
-"""The steps of a statement that fires triggers.
+"""Run a statement that fires triggers as separately retryable steps, such as finding, writing and checking rows.
 
 A trigger function runs between two steps, as ordinary statements of the transaction. A step that has to wait for a lock
 is repeated on its own, so no trigger is called twice for a row.
@@ -44,7 +44,7 @@ def _in_use(command: str, table: Table) -> SqlError:
 
 
 class Steps:
-    """Runs the steps of one statement, and remembers what it has written."""
+    """Runs a statement's work between trigger calls as separately retryable steps, and records the rows written."""
 
     def __init__(self, transaction: Transaction, host: SessionHost) -> None:
         self.transaction, self.host = transaction, host

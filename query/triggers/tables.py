@@ -1,4 +1,4 @@
-"""The enabled triggers of a table, and the queries that finish a row after its BEFORE triggers."""
+"""A table's enabled triggers, and the queries for a row's generated columns and checks after its BEFORE triggers."""
 
 from __future__ import annotations
 

@@ -1,1 +1,4 @@
-"""The holders of shards: they copy committed rows out of the buffer, and answer reads. They decide nothing."""
+"""The storage side of sharded tables, for shard holders: the nodes and external servers that store shards.
+
+A holder copies committed rows from the replicated buffer of recent changes, and answers reads. It decides nothing.
+"""

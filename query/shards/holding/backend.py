@@ -1,4 +1,4 @@
-"""The interface to the storage of one holder: a node's file, or a schema of an attached PostgreSQL instance."""
+"""The interface to shard storage: a node's SQLite file, or a schema on an external PostgreSQL server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PURGE_ROWS = 20_000
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Store rows. Each replaces the row with its `_id`, whichever shard that is in."""
+    """A write to shard storage that upserts rows by row id (`_id`), even if the old row is in another shard."""
 
     table: HeldTable
     rows: Sequence[Row]
@@ -39,7 +39,10 @@ class Delete:
 
 @dataclass(frozen=True, slots=True)
 class Purge:
-    """Delete up to `PURGE_ROWS` rows: those of `shards` if there are any, else those with an `_id` below `below`."""
+    """A write to shard storage that deletes one batch of a table's obsolete rows, at most `PURGE_ROWS`.
+
+    It deletes the rows of `shards` if any are given, and otherwise those with a row id below `below`.
+    """
 
     table: HeldTable
     shards: tuple[int, ...] = ()
@@ -50,7 +53,7 @@ Change = Put | Delete | Purge
 
 
 class Backend(Protocol):
-    """The storage for a holder's shards.
+    """The interface to the shard storage of one node or external PostgreSQL server.
 
     Any thread may read. One thread at a time writes. Every failure is a `FreecloudError`.
     """

@@ -1,4 +1,7 @@
-"""Bring a holder's copy in line with one snapshot of the store: release shards, follow the catalog, and drain."""
+"""Update the shards that one node or external server stores, from a snapshot of the Raft-replicated SQL state.
+
+A pass releases shards that are no longer assigned, applies schema changes, and copies in the recently changed rows.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,10 @@ COMPACTED_BYTES_MIN = 256 * 1024
 
 
 class Round:
-    """One pass that brings a holder's shards up to date with the replicated store.
+    """One pass that updates the shards of one node or external server from the Raft-replicated SQL state.
 
-    `state` and the pending changes must agree whenever `save` can be called.
+    The progress record `state` and the queued row changes must agree whenever `save`, which commits both, can be
+    called.
 
     Args:
         check_running: Raises if the holder is stopping.

@@ -1,7 +1,8 @@
-"""The SQLite statements for a node's file of shards.
+"""Build the SQL statements for the SQLite file in which a node stores its shards.
 
-A table is `t17` as in the store, with two more columns: `_shard`, and `_bytes` for the row's size. No index is unique,
-because a copy mixes current rows with outdated ones that marks hide.
+A table has the same name and layout as in the replicated database (`t17` for oid 17), with two more columns: `_shard`,
+and `_bytes` for the row's size. No index is unique, because the file mixes current rows with outdated ones that readers
+filter out.
 """
 
 from __future__ import annotations

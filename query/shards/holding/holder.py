@@ -1,4 +1,4 @@
-"""A shard holder: it serves reads from its storage, and updates its shards in a thread when the leader polls it."""
+"""Serve reads of one node's or external server's shards, and update them in a thread when the Raft leader polls."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ WORK_WAIT_S = 0.4
 
 
 class StoreReader:
-    """A shared connection for short reads of the store."""
+    """A SQLite connection that threads share for short reads of the node's Raft-replicated SQL tables."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -59,7 +59,7 @@ class StoreReader:
 
 
 class Holder:
-    """Serves and updates the shards of one node or attached server. Thread-safe."""
+    """Serves reads of the shards on one node or external PostgreSQL server, and keeps them current. Thread-safe."""
 
     def __init__(self, name: str, backend: Backend, access: Access, store: StoreReader) -> None:
         self.name, self.backend = name, backend

@@ -1,6 +1,6 @@
-"""Holders in the process of a store without a mesh (`query.store.standalone`), and a simple leader for them.
+"""Simulate several shard-storing nodes in one process, for a database without a cluster (`query.store.standalone`).
 
-The holders are the real ones, each with its own file. Only the transport and the placement are simplified.
+Each runs the real storage code on its own file. Only the transport and the leader's shard placement are simplified.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ QUIET_ROUNDS = 2
 
 
 class InProcessHolders:
-    """A `Holders` transport to shard holders in this process: `node-1`, `node-2` and so on, and attached servers.
+    """Simulates shard-storing nodes (`node-1`, `node-2`, …) in this process, and delivers shard requests to them.
+
+    It implements the `Holders` transport, and also reaches external PostgreSQL servers that store shards.
 
     Args:
         apply: Applies an entry to the store.

@@ -1,8 +1,8 @@
-"""An attached PostgreSQL instance as the storage of a holder.
+"""Store shards on an external PostgreSQL server that is attached to the cluster.
 
-Every node reads it, and whichever process the leader polls writes to it. Each transaction is one round trip and keeps
-no session state, so a connection pooler may stand in between. A write first replaces the state that it started from,
-and fails if another process has been faster.
+Every node reads the server, and whichever node the Raft leader polls about it writes to it. Each transaction is one
+round trip and keeps no session state, so a connection pooler may stand in between. A write begins with a
+compare-and-swap of the server's progress record, and fails if another process has written first.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ _FENCED = "23502"
 
 
 class _Refused(SqlUnavailable):
-    """An error from the instance. It concerns the holder, whatever its class, so that readers try another one."""
+    """An error from an external shard server, always reported as unavailability so that readers try another replica."""
 
     def __init__(self, name: str, error: SqlError) -> None:
         super().__init__("57P03", f'attached instance "{name}" is not available: {error.what}', hint=error.hint)

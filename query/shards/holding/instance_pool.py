@@ -1,4 +1,7 @@
-"""A few connections to an attached instance. They close when idle, because free hosts limit connections and sleep."""
+"""A small connection pool for an external PostgreSQL server that stores shards.
+
+Idle connections are closed, because free hosting plans limit connections and suspend idle servers.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The PostgreSQL statements for the shards on an attached instance.
+"""Build the SQL statements that store and read shards on an external PostgreSQL server.
 
-A table is `t17` with `_id`, `_shard`, `_stamp`, `_bytes` and its columns in stored form:
+The table with oid 17 is `t17`. It has `_id`, `_shard`, `_stamp` (the row's version), `_bytes`, and the user's columns,
+whose SQLite types map as follows:
 
     INTEGER      bigint
     TEXT, BLOB   bytea, which takes any character in any server encoding and sorts as SQLite does

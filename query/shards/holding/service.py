@@ -1,4 +1,4 @@
-"""Answer the requests to this node's holder, and to the attached instances that it reaches."""
+"""Answer requests for the shards on this node, and for those on external PostgreSQL servers that it connects to."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The record that a holder commits with its rows, and the rule for which readers it may serve."""
+"""The progress record that a server commits with its shards' rows, and the check of which snapshots it can serve."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ COPY = Codec(Limits(total_bytes_max=64 * 1024 * 1024, items_max=100_000))
 
 
 class CopyUnusable(Exception):
-    """The copy cannot serve a read. The reader gets `response`, and tries another holder."""
+    """Raised when a shard replica cannot serve a read. The reader is sent `response`, and tries another replica."""
 
     def __init__(self, why: str, *, is_too_new: bool = False) -> None:
         super().__init__(why)
@@ -27,7 +27,10 @@ class HeldColumn:
 
 @dataclass(frozen=True, slots=True)
 class HeldTable:
-    """A table as the copy stores it. Rows that older snapshots can still see stay until the horizon has passed them."""
+    """The columns and indexes of a table in one server's shard storage, and any pending TRUNCATE or DROP.
+
+    Truncated or dropped rows stay until the transactions that may still see them can no longer commit.
+    """
 
     oid: int
     columns: tuple[HeldColumn, ...]
@@ -41,7 +44,7 @@ class HeldTable:
 
 @dataclass(frozen=True, slots=True)
 class Incoming:
-    """Shards that are being copied together, and the position to resume from."""
+    """The progress of fetching a group of newly assigned shards from other servers, so that it can resume."""
 
     shards: tuple[int, ...]
     floors: tuple[int, ...]  # of each shard when the copy began; the marks above them are replayed at the end

@@ -1,4 +1,4 @@
-"""One snapshot of the node's store, as a holder needs it: the shard map, the sharded tables and their marks."""
+"""Read what shard storage needs from one snapshot of the replicated database: placement, schemas and changed rows."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ INDEX_COLUMNS_MAX = 8
 
 
 class StoreView:
-    """Reads the shard map and the buffered changes through a connection that is in a read transaction."""
+    """Reads shard placement and recently changed rows from one snapshot of the node's replicated database.
+
+    The given connection must be in a read transaction.
+    """
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection

@@ -1,8 +1,8 @@
-"""Copy incoming shards from their holders.
+"""Fetch newly assigned shards from the nodes or external servers that already store them.
 
-The rows come by ordinary scans, marked ones included, and a copy resumes where it stopped. A shard's floor stands still
-during a move, so the marks that are replayed at the end cover every change that the sources lacked. The copy's ceiling
-rises to that of its sources, which keeps older snapshots away from their newer rows.
+The rows come by ordinary scans, outdated ones included, and a transfer resumes where it stopped. A moving shard's
+recent changes stay in the replicated buffer, so replaying them at the end covers all that the sources lacked. The
+receiver takes over the sources' highest log index (`ceiling`), which keeps older snapshots away from their newer rows.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ HEDGE_S = 3.0
 
 
 class Transfer:
-    """Copies newly assigned shards from other holders, after a round has applied the buffered changes.
+    """Fetches a server's newly assigned shards from other replicas, after its existing shards have been updated.
 
     Args:
         skipped: Shards whose holders have not answered since the last poll. The transfer adds to it.

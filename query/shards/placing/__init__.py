@@ -1,1 +1,5 @@
-"""The leader's decisions about shards: their placement, their moves, and the draining of the buffer. No I/O."""
+"""The Raft leader's decisions about shards, without I/O.
+
+It decides which servers store each shard, when shards move, and when rows leave the replicated buffer of recent
+changes.
+"""

@@ -1,6 +1,7 @@
-"""One leadership's rounds: poll the holders, then propose an `Advance` and an `Assign` if they achieve something.
+"""The Raft leader's control loop for shards: poll the servers that store them, then propose log entries if needed.
 
-All that matters is in the shard map and the reports, so a new leader starts with an empty coordinator.
+`Advance` records their replication progress, and `Assign` moves shards. All lasting state is in the replicated shard
+map and the poll replies, so a new leader starts with an empty coordinator.
 """
 
 from __future__ import annotations

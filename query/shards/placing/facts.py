@@ -1,4 +1,4 @@
-"""The coordinator's input: the store and the possible holders, as one node sees them at one moment."""
+"""The input to shard placement: the replicated shard state and the candidate servers, as one node sees them now."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SILENT = "it does not answer"
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A trusted node, or an instance that is attached as a holder."""
+    """A server that could store shards: a trusted node, or an external PostgreSQL server attached for that purpose."""
 
     id: str
     name: str

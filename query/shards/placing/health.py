@@ -1,4 +1,4 @@
-"""Track one leader's polls: each holder's last report, and how long it has been silent, stalled or in trouble."""
+"""The Raft leader's view of each shard-storing server: its last report, and how long it has been silent or failing."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Compute the next step from the shard map towards the targets.
+"""Compute the next shard moves that bring the current placement closer to the desired one.
 
-A move first adds its incoming holders, and removes the old ones only when all of the target's copies are valid.
+A move first adds the new replicas, and removes the old ones only when all desired replicas are complete and current.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LOST, REMOVED, OVERDUE = "its copy is lost", "it was removed", "it has been sile
 
 @dataclass(frozen=True, slots=True)
 class Copies:
-    """A holder's recent report."""
+    """A server's recent report on its shard replicas: which are complete or missing, and up to which Raft log index."""
 
     as_of: int
     complete: frozenset[int]
@@ -30,7 +30,7 @@ class Copies:
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """The state of the holders."""
+    """The input for planning shard moves: each server's replicas, which servers are silent, and which can take more."""
 
     copies: Mapping[str, Copies]
     overdue: Ids  # silent or stalled for so long that they lose their shards

@@ -1,4 +1,7 @@
-"""Judge the shards' copies on any node: for warnings, for a drain's progress, and before a holder is removed."""
+"""Check that shards have enough replicas: for status warnings, a node's drain progress, and removing a server.
+
+Any node can run these checks, not only the leader.
+"""
 
 from __future__ import annotations
 

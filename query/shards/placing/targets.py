@@ -1,4 +1,4 @@
-"""Choose the holders that each shard should have."""
+"""Choose the nodes or external servers that should store each shard, balanced and close to the current placement."""
 
 from __future__ import annotations
 

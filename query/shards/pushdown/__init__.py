@@ -1,5 +1,5 @@
-"""Partial aggregates and top-k queries, computed where the rows of a sharded table are stored.
+"""Partial aggregates and top-k queries, computed on the nodes that store a sharded table's rows.
 
-`splitting` divides a query into a fragment and a merge step. Holders run the fragment (`serving`), and the asking node
-merges their rows with those of its buffer (`running`).
+`splitting` divides a query into a *fragment*, which those nodes run (`serving`), and a merge step. The client's node
+also runs the fragment on the recently changed rows, and merges all results (`running`).
 """

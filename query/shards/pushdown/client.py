@@ -1,4 +1,7 @@
-"""Collect the whole result of a fragment from each holder, so that the router sees one request and one response."""
+"""Send a pushed-down subquery (a fragment) to the nodes that store shards, and collect all pages of each result.
+
+The shard request router therefore sees one request and one response per node.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,10 @@ CANCEL_TIMEOUT_S = 5.0
 
 
 class Exchange(Future[object]):
-    """The requests to one holder. Its result is the packed rows, `Unusable` or `FragmentDeclined`."""
+    """A future for the result of a pushed-down subquery on one node, which it fetches page by page.
+
+    The result is the msgpack-encoded rows, or the node's refusal: `Unusable` or `FragmentDeclined`.
+    """
 
     def __init__(
         self, holders: Holders, holder: str, request: RunFragment, timeout_s: float, has_room: Callable[[], bool]
@@ -84,7 +90,10 @@ class Exchange(Future[object]):
 
 
 class FragmentHolders:
-    """A `Holders` transport for the fragments of one statement. An attached instance responds with None at once."""
+    """The transport that sends one statement's pushed-down subqueries to the nodes that store shards.
+
+    External PostgreSQL servers cannot run them, so a request to one completes immediately with None.
+    """
 
     def __init__(self, holders: Holders) -> None:
         self._holders = holders

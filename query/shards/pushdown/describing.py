@@ -21,7 +21,7 @@ _NUMBERS = (types.INT2, types.INT4, types.INT8, types.NUMERIC, types.FLOAT4, typ
 
 
 class Describer:
-    """Prints the expressions of one table."""
+    """Formats expressions over one sharded table's columns as text for EXPLAIN."""
 
     def __init__(self, table: Table, settings: Settings) -> None:
         self._table, self._settings = table, settings

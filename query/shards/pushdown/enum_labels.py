@@ -1,4 +1,7 @@
-"""Holders compare, group and sort enum values without the catalog, but only a session knows their labels."""
+"""Detect subqueries that cannot be pushed down to shards because they convert between enum values and text.
+
+The nodes that store shards can compare, group and sort enums without the catalog, but only a session knows the labels.
+"""
 
 from __future__ import annotations
 

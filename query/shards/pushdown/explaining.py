@@ -1,4 +1,4 @@
-"""Describe for EXPLAIN which shards and holders a statement reads, and which work the holders do."""
+"""Describe for EXPLAIN which shards a statement reads, on which servers, and which work is pushed down to them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ Details = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """One use of a sharded table."""
+    """The entry in EXPLAIN's output for one read or write of a sharded table."""
 
     title: str
     details: Details
@@ -51,7 +51,7 @@ class Access:
 
 
 class Explainer:
-    """Explains one statement with the values of its parameters. It asks no holder."""
+    """Builds the EXPLAIN entries for a statement's sharded tables, given its parameters. It sends no requests."""
 
     def __init__(self, connection: Connection, catalog: Catalog, settings: Settings, inputs: Sequence[Value]) -> None:
         self._connection, self._catalog, self._settings, self._inputs = connection, catalog, settings, inputs

@@ -27,7 +27,7 @@ _NATIVE = {f"({{0}} {sign} {{1}})": sign for sign in ("=", "<", "<=", ">", ">=")
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """A `Condition` whose values are not computed yet."""
+    """A WHERE term that compares a sharded table's column with expressions that are evaluated once per execution."""
 
     column: int
     operator: str

@@ -1,6 +1,6 @@
-"""Encode a fragment for other nodes, and write fragments and merge steps for SQLite.
+"""Serialize fragments (subqueries pushed down to shards), and translate them and their merge queries for SQLite.
 
-A fragment travels as a bound query with the definition of its table. The holder needs no catalog, session or
+A fragment travels as a bound query with the definition of its table. The receiving node needs no catalog, session or
 privileges for it, and declines one with a construct or a function that its version lacks.
 """
 
@@ -36,7 +36,7 @@ _PARTS = {
 
 
 class PartEmitter(Emitter):
-    """Writes a query with one relation, and reads that relation's rows from the given SQL."""
+    """Emits SQLite SQL for a pushed-down subquery or its merge query, with the given SQL as the only FROM item."""
 
     def __init__(self, catalog: Catalog, rows: str) -> None:
         super().__init__(catalog)
@@ -59,7 +59,7 @@ class PartEmitter(Emitter):
 
 
 class Fragment:
-    """A fragment that is ready to run.
+    """A subquery to push down to a table's shards, already translated to SQLite SQL.
 
     Args:
         definitions: Its table, followed by the table's indexes.

@@ -1,6 +1,6 @@
-"""The messages with which a node has a holder run a fragment.
+"""The messages with which one node has another run a fragment (a pushed-down subquery) on its shards.
 
-A holder responds within `WAIT_S`. If the fragment runs longer, or its rows need several pages, the asking node sends
+The receiver responds within `WAIT_S`. If the fragment runs longer, or its rows need several pages, the sender repeats
 `ContinueFragment` until it has the last page.
 """
 
@@ -17,7 +17,7 @@ MARKS_MAX = 10_000
 
 @dataclass(frozen=True, slots=True)
 class SessionValues:
-    """The settings and times of the session, as far as a fragment's functions use them."""
+    """The session settings and timestamps sent with a pushed-down subquery, for the SQL functions that it calls."""
 
     time_zone: str
     date_style: str
@@ -56,7 +56,7 @@ class CancelFragment:
 @HOLDER.message("shards.fragment.running")
 @dataclass(frozen=True, slots=True)
 class FragmentRunning:
-    """The fragment has not finished."""
+    """The reply that a pushed-down subquery is still running, so the requesting node must ask again."""
 
 
 @HOLDER.message("shards.fragment.page")
@@ -69,7 +69,7 @@ class FragmentPage:
 @HOLDER.message("shards.fragment.failed")
 @dataclass(frozen=True, slots=True)
 class FragmentFailed:
-    """A row made the fragment fail."""
+    """The reply that a pushed-down subquery raised an SQL error while evaluating a row."""
 
     sqlstate: str
     what: str
@@ -80,6 +80,6 @@ class FragmentFailed:
 @HOLDER.message("shards.fragment.declined")
 @dataclass(frozen=True, slots=True)
 class FragmentDeclined:
-    """The holder does not run this fragment, so the query has to run on streamed rows."""
+    """The reply that a node will not run a pushed-down subquery, so the requester must fetch the rows instead."""
 
     why: str

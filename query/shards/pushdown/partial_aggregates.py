@@ -1,4 +1,4 @@
-"""Divide each aggregate into partial results and an expression that combines them exactly."""
+"""Split each SQL aggregate into partial aggregates to run on shards, and an expression that combines them exactly."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ _SUM_OF_SUMS = {INT8: "sum(int4)", NUMERIC: "sum(numeric)", INTERVAL: "sum(inter
 
 
 class NotPushable(Exception):
-    """The query has to run on streamed rows. The message gives the reason, as EXPLAIN shows it."""
+    """Raised when a query cannot be pushed down to shards, so the client's node must fetch the rows and run it.
+
+    The message gives the reason, as EXPLAIN shows it.
+    """
 
 
 def has_several_forms(value: Bound) -> bool:
@@ -45,7 +48,7 @@ def has_several_forms(value: Bound) -> bool:
 
 
 class PartialColumns:
-    """Collects the fragment's columns while `rewritten` turns a grouped query into its merge step."""
+    """Rewrites a grouped query to merge partial results from shards, and collects the columns that they must return."""
 
     def __init__(self, source: int, keys: tuple[Bound, ...]) -> None:
         self._source = source
@@ -141,7 +144,10 @@ def _number(text: str) -> tuple[Decimal | int, ...]:
 
 
 class Extreme:
-    """`min` or `max` of values with several forms. Of equal values the last row's counts, as in a whole table."""
+    """`min` or `max` across shards, for types whose equal values can print differently, such as 1.0 and 1.00.
+
+    On a tie the highest row id wins, as in an unsharded table.
+    """
 
     def __init__(self, sign: int, is_merge: bool, argument_types: tuple[int, ...]) -> None:
         self._sign, self._is_merge = sign, is_merge

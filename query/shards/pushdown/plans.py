@@ -1,4 +1,4 @@
-"""Plan a query whose work can be pushed down to the holders of its table."""
+"""Plan a query whose work can be pushed down to the nodes that store its table's shards."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from query.types import INT8
 
 @dataclass(frozen=True, slots=True)
 class Pushdown:
-    """Everything about a pushed-down query that does not depend on its parameters or its snapshot."""
+    """The reusable plan of a query that is pushed down to shards. It depends on no parameter values or snapshot."""
 
     table: ShardedTable
     split: Split

@@ -1,4 +1,4 @@
-"""Keep the rows of a fragment in packed form, which takes a tenth of the memory of Python's objects."""
+"""Keep the result rows of pushed-down subqueries as msgpack, which takes a tenth of the memory of Python objects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Execute a pushed-down query on the asking node: send the fragment, run it on the buffer, and merge the rows."""
+"""Coordinate a query that is pushed down to shards, on the client's node.
+
+It sends the subquery to the nodes that store the shards, runs it locally on the recently changed rows, and merges the
+results.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ MARKS = "SELECT id, shard FROM shard_marks WHERE oid = ? AND +shard IN (SELECT v
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """The values of one execution."""
+    """The parameter values and evaluated column filters for one execution of a query that is pushed down to shards."""
 
     inputs: tuple[Value, ...]  # of the fragment
     packed: bytes  # the same

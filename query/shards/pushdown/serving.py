@@ -1,4 +1,4 @@
-"""Run fragments on this node's copies of shards, in threads that leave the transport free for other requests."""
+"""Run pushed-down subqueries on this node's shards, in separate threads so that other requests are not blocked."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ ValidRows = Callable[[apsw.Connection, Scope, int], AbstractContextManager[str]]
 
 
 class _Job:
-    """One fragment, from its first request until its last page."""
+    """A pushed-down subquery that this node runs, tracked from the first request until its last result page is sent."""
 
     def __init__(self) -> None:
         self.outcome: Future[object] = Future()  # the packed rows, or the response that replaces them

@@ -1,4 +1,4 @@
-"""Split a query on one sharded table into a fragment for the holders and a merge step for the asking node."""
+"""Split a query on one sharded table into a subquery to run where the shards are, and a query to merge the results."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ _NAMED_OBJECTS = types.NAMES_OBJECTS - {types.RECORD}
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """The two halves of a query. The merge step reads the fragment's rows as the source `PARTIAL_ROWS`."""
+    """A query split for pushdown: `fragment` runs on the shards, and `merge` combines their results.
+
+    `merge` reads those results as the relation numbered `PARTIAL_ROWS`.
+    """
 
     kind: str
     query: BoundQuery  # both halves in one, with views and subqueries in FROM flattened

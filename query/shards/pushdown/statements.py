@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ShardPlan:
-    """The bound statement, for EXPLAIN, and its pushdown if it has one."""
+    """The sharding part of a statement's plan: its tree, kept for EXPLAIN, and any work to push down to the shards."""
 
     statements: tuple[BoundQuery | BoundChange, ...]  # the steps of its WITH, and the statement itself
     pushdown: Pushdown | None

@@ -1,4 +1,4 @@
-"""Lay a transaction's own changes, in the overlay's table `x17`, over the committed rows of a sharded table."""
+"""Combine a transaction's uncommitted changes with the committed rows of a sharded table."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ FEW_ROWS = 200
 
 
 class ChangedRows:
-    """Reads the changes to one table. `x17` has few indexes, so a join may need a copy of it too."""
+    """Reads a transaction's uncommitted changes to one sharded table.
+
+    Their SQLite table (`x17` for oid 17) has few indexes, so a join may need an indexed in-memory copy of it.
+    """
 
     def __init__(self, source: Source, oid: int) -> None:
         self._source, self._sqlite, self._name = source, source.sqlite, f"main.x{oid}"

@@ -1,7 +1,8 @@
-"""The committed rows of one sharded table, as one connection's snapshot sees them.
+"""Read the committed rows of one sharded table, as one connection's snapshot sees them.
 
-They are the buffer's rows, and the unmarked rows of any copy with floor <= `as_of` <= the snapshot's index. That rule
-holds for a holder's file, and equally for rows that this session has read earlier and kept in memory.
+They are the rows in the node's buffer of recent changes, plus a replica's rows that are not marked as outdated. The
+replica must have every change that has left the buffer, and none newer than the snapshot. The same rule applies to rows
+that this session has cached in memory.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ SKIPPED_ROW_S = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The parts of a session that reading needs."""
+    """A session's resources for reading sharded tables: its SQLite connection, request router and memory limits."""
 
     sqlite: apsw.Connection
     router: Router
@@ -50,7 +51,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class AccessPath:
-    """One way in which a statement reads a table, apart from the values that it compares with."""
+    """The shape of one scan of a sharded table: the columns that it reads and whether an index serves it."""
 
     columns: tuple[int, ...]  # in order, including those that are compared
     is_indexed: bool

@@ -43,7 +43,9 @@ def is_worth_a_copy(spent: Stopwatch, rows: int) -> bool:
 
 
 class Copy:
-    """Some columns of all rows. It has a connection of its own, so it can be made while a statement is running.
+    """An in-memory SQLite copy of some columns of a sharded table, indexed on demand for repeated lookups.
+
+    It has a connection of its own, so it can be made while a statement is running.
 
     Args:
         as_of: Identifies the state that the rows are from.

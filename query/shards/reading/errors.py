@@ -6,7 +6,7 @@ from query.errors import SqlError
 
 
 class SnapshotTooOld(SqlError):
-    """The holders have applied changes that the reader's snapshot must not see."""
+    """Raised when a shard's replicas have changes newer than the reader's snapshot, so it must retry (40001)."""
 
     def __init__(self) -> None:
         detail = "The holders of a sharded table have moved past the state that this transaction sees."

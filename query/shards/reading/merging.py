@@ -1,4 +1,4 @@
-"""Combine the rows of holders with those of the buffer."""
+"""Merge rows fetched from shard replicas with the node's buffer of recent changes, dropping outdated versions."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ LIST_VALUES = 25
 
 
 class Declared(NamedTuple):
-    """A column of the virtual table."""
+    """A column of the SQLite virtual table through which a sharded table is read."""
 
     number: int  # 0: `_id`
     type: str
@@ -56,7 +56,7 @@ class Declared(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A comparison whose value is not known yet."""
+    """A column comparison in the scan plan of a sharded table. SQLite supplies the value when the scan starts."""
 
     column: int
     operator: str

@@ -1,4 +1,4 @@
-"""Choose the shards that a statement's comparisons can match, and encode the comparisons for holders."""
+"""Shard pruning: choose the shards that a statement's filters can match, and encode the filters for scan requests."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PYTHON_TYPES: dict[str, tuple[type, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A `Comparison` before it is encoded."""
+    """A filter on one column of a sharded table, with its operator and values. `Comparison` is its wire form."""
 
     column: int  # 0: `_id`
     operator: str

@@ -1,7 +1,7 @@
-"""Send one request to the holders of a set of shards, and collect exactly one answer for each shard.
+"""Send a read request to the servers that store a set of shards, and collect exactly one answer for each shard.
 
-Any valid copy of a shard gives the same rows. So a request that fails, or is slow, is sent to other holders, and the
-first complete set of answers counts.
+All replicas that are valid for the reader's snapshot give the same rows. So a request that fails, or is slow, is sent
+to other replicas, and the first complete set of answers counts.
 
 Source: Dean and Barroso, "The Tail at Scale" (2013), for hedged requests.
 """
@@ -63,7 +63,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """The reason why a holder gave no answer."""
+    """The reason why a server that stores shards gave no usable answer to a read request."""
 
     why: str
     has_responded: bool = False
@@ -71,7 +71,7 @@ class Failure:
 
 
 class Router:
-    """Routes the requests of one thread at a time.
+    """Sends read requests to shard holders (servers that store shards), with failover. For one thread at a time.
 
     Args:
         check: Called while waiting. It raises to end the wait.
@@ -137,7 +137,7 @@ def held(snapshot: TableSnapshot, shards: Iterable[int]) -> list[int]:
 
 
 class Call:
-    """A request to some `held` shards. It is sent at once, and `Router.wait` completes it."""
+    """A read request in flight to the replicas of some shards. The constructor sends it; `Router.wait` completes it."""
 
     def __init__(
         self,
@@ -199,7 +199,7 @@ class Call:
 
 
 class _Attempt:
-    """Requests that together cover some shards."""
+    """One attempt to read a set of shards: it picks a replica for each, and sends one request per chosen server."""
 
     def __init__(self, call: Call, shards: Sequence[int], without: frozenset[str]) -> None:
         self.answers: list[Answer] | None = None
@@ -219,7 +219,7 @@ class _Attempt:
 
 
 class _Leg:
-    """The request to one holder, and the attempt that replaces it if it fails or is slow."""
+    """A shard read sent to one server, with the backup attempt on other replicas that starts if it fails or is slow."""
 
     def __init__(self, call: Call, holder: str, shards: tuple[int, ...], without: frozenset[str]) -> None:
         self.answers: list[Answer] | None = None

@@ -1,4 +1,4 @@
-"""The rows that a transaction has fetched by key, so that its checks and its commit need no further round trips."""
+"""Cache the rows that a transaction fetched from shards by key, to save round trips in constraint checks and commit."""
 
 from __future__ import annotations
 

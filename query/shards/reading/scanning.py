@@ -1,6 +1,6 @@
-"""Stream the rows of some shards from their holders, in `_id` order.
+"""Stream a sharded table's rows from the servers that store its shards, in row id order.
 
-Each holder's stream keeps about two pages in memory: the one that is being read, and the one that is read ahead.
+Each server's stream keeps about two pages in memory: the one that is being read, and the one that is read ahead.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ROW_ID = itemgetter(0)
 
 
 class _Stream:
-    """The pages of shards that one holder has served together."""
+    """A scan's current page of rows from a group of shards on one server, and the pending request for the next page."""
 
     def __init__(self, shards: tuple[int, ...], page: Page) -> None:
         self.shards, self.is_last = shards, page.is_last
@@ -44,7 +44,9 @@ class _Stream:
 
 
 class Scanning:
-    """One scan. Its first requests are sent at once, so several scans can run in parallel.
+    """A running scan of a table's shards, which yields batches of rows in row id order.
+
+    The constructor sends the first requests, so several scans can run in parallel.
 
     Args:
         reads_all: The first page is as large as the others.

@@ -1,4 +1,4 @@
-"""Select rows by conditions from a SQLite table that has the stored columns: the buffer, the overlay or a copy."""
+"""Query the locally held rows of a sharded table: recent commits, uncommitted changes or an in-memory copy."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def column_list(columns: Iterable[int]) -> str:
 
 
 class Selection:
-    """A query that yields batches."""
+    """A SQLite query with its parameters. Each iteration runs it and yields the result rows in batches."""
 
     __slots__ = ("sqlite", "text", "values")
 
@@ -78,7 +78,7 @@ class Selection:
 
 
 class Stopwatch:
-    """The time that repeated lookups have taken."""
+    """Counts and times a statement's lookups in a sharded table, to decide when an in-memory copy would be cheaper."""
 
     def __init__(self) -> None:
         self.lookups = 0

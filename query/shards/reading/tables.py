@@ -1,9 +1,8 @@
-"""The sharded tables on one session's connection.
+"""Expose sharded tables to one session's SQLite connection as virtual tables.
 
-For a table that is sharded in the stored catalog, two virtual tables are declared when a statement first names it:
-
-    main.t17    hides `store.t17`, and shows the holders' rows, the buffer and the transaction's changes
-    main.s17    the same without the transaction's changes
+Two are declared when a statement first names a table that is sharded in the committed catalog. For oid 17, `main.s17`
+shows the committed rows: those on shard replicas, and the recent changes buffered in `store.t17`. `main.t17` adds the
+transaction's own changes, and hides `store.t17`.
 """
 
 from __future__ import annotations
@@ -45,7 +44,10 @@ REPLAN_FACTOR = 8
 
 
 class ShardedReads:
-    """Declares the virtual tables, and keeps them in line with the catalog and the overlay."""
+    """Manages the SQLite virtual tables through which one session reads sharded tables.
+
+    It keeps them consistent with the catalog and with the transaction's uncommitted changes.
+    """
 
     def __init__(self, sqlite: apsw.Connection, access: Access, overlay: Overlay, runner: Runner) -> None:
         self.access = access

@@ -21,7 +21,7 @@ from query.shards.snapshot import TableSnapshot
 
 
 class Tables(Protocol):
-    """The sharded tables of one session."""
+    """The interface through which SQLite virtual tables get the rows of a session's sharded tables."""
 
     cursors: WeakSet[object]
 
@@ -35,7 +35,10 @@ class Tables(Protocol):
 
 
 class VirtualTable:
-    """One table with or without the transaction's changes. The method names are SQLite's."""
+    """The SQLite virtual table for one sharded table, with or without the transaction's uncommitted changes.
+
+    SQLite's interface dictates the method names.
+    """
 
     def __init__(self, tables: Tables, table: Table, *, has_overlay: bool) -> None:
         self.tables, self.table, self.has_overlay = tables, table, has_overlay
@@ -55,7 +58,7 @@ class VirtualTable:
 
 
 class _Cursor:
-    """SQLite calls `Eof`, `Next` and `Column` for each row, so they do as little as possible."""
+    """A SQLite virtual table cursor over a sharded table. `Eof`, `Next` and `Column` run per row, so they do little."""
 
     def __init__(self, table: VirtualTable) -> None:
         self._table = table

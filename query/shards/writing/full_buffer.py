@@ -1,4 +1,4 @@
-"""Make a writer wait while the buffer of the sharded tables is full."""
+"""Retry a commit while the replicated buffer of changes that await copying to their shards is full."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Collect the stored rows that the store needs to certify a commit, because its buffer may lack them.
+"""Collect before-images of the sharded rows that a transaction changes, locks or references, to send with its commit.
 
-A statement's images are taken when it ends, while the rows that it read are still cached. They stay valid: if a row
-changes later it gets a mark, and the store ignores the image of a marked row. For the same reason a row that changed
-after `since` needs no image.
+Nodes need them to check the commit for conflicts, because they buffer only recently changed rows. A statement's images
+are taken when it ends, while its rows are still cached. They stay valid, because nodes ignore the image of a row that
+has a buffered change. For the same reason, a row that changed after the transaction began needs no image.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from query.types import Value
 
 
 class Images:
-    """The original rows that one transaction sends with its commit, for conflict detection.
+    """The original rows of sharded tables that one transaction sends with its commit, for conflict detection.
 
-    Every method may block on shard holders, so it must run in a job.
+    Every method may block on the servers that store shards, so it must run as a job of `query.execution.runner`.
     """
 
     def __init__(self, connection: Connection, registration: Registration) -> None:

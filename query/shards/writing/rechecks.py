@@ -1,8 +1,8 @@
-"""Check whether a row is still as a transaction read it, without asking a holder.
+"""Check locally whether a sharded table's row has changed since a transaction read it.
 
-A transaction reads sharded rows only after its `since`, and the marks of all later changes stay while it is open. So a
-row that is neither buffered nor marked after its stamp is unchanged. An older mark can remain in a shard that the row
-has left.
+While a transaction is open, the node keeps a marker for every row changed after its start. So a row is unchanged if it
+is not in the buffer of recent changes and has no marker newer than the version read. An older marker can remain in a
+shard that the row has left.
 """
 
 from __future__ import annotations

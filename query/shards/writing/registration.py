@@ -1,4 +1,4 @@
-"""Register a transaction or query that may read sharded tables, so that changes after its start stay buffered."""
+"""Register a transaction or query that may read sharded tables, so that nodes retain all changes since it began."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from query.shards.snapshot import store_index
 
 
 class Registration:
-    """The entry of one transaction or query in the node's `OpenTransactions`."""
+    """Registers the Raft log index at which a transaction or query began, so that nodes retain later shard changes."""
 
     __slots__ = ("_tools", "since")
 

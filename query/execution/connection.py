@@ -66,12 +66,15 @@ class Connection:
         self._session: tuple[Access, Overlay, Runner] | None = None
 
     def serve(self, access: Access, overlay: Overlay, runner: Runner) -> None:
-        """Attach this connection to a session. Without one, sharded tables show only their buffered rows."""
+        """Attach this SQLite connection to a session, so that queries see its uncommitted rows and can read shards.
+
+        Without a session, sharded tables show only the recently changed rows that every node stores.
+        """
         self._session = access, overlay, runner
         self.show = overlay.see
 
     def host(self) -> SessionHost:
-        """Return the session's host of user-defined code."""
+        """Return the object that runs the session's user-defined functions, triggers and DO blocks."""
         if self.routines is None:
             if self.make_host is None:
                 raise unsupported("calling a user-defined function here")
@@ -90,7 +93,7 @@ class Connection:
         return overlay.shards
 
     def _sharded(self) -> frozenset[int]:
-        """Return the tables that are read through a virtual table."""
+        """Return the oids of the sharded tables, which SQLite reads through virtual tables."""
         stored = None if self._session is None else self._session[1].stored
         return frozenset() if stored is None else sharded_tables(stored)
 
@@ -107,12 +110,12 @@ class Connection:
         return f"k{column.number}" if text != name and table in self._sharded() else text
 
     def begin(self, moment: Callable[[], StatementContext]) -> None:
-        """Start a statement. Its function context is built lazily, because few functions need it."""
+        """Start a statement. The settings, role and timestamps for SQL functions are built lazily: few need them."""
         self._moment, self._make_moment = None, moment
 
     @contextmanager
     def other_moment(self, moment: Callable[[], StatementContext]) -> Iterator[None]:
-        """Switch to a nested statement's function context, and restore the outer one afterwards."""
+        """Give SQL functions a nested statement's settings, role and timestamps until the `with` block exits."""
         before = self._moment, self._make_moment
         self.begin(moment)
         try:
@@ -143,7 +146,10 @@ class Connection:
         return self.sqlite.execute(text, inputs)
 
     def _show_all(self) -> None:
-        """Prepare every table for a function to read: SQLite aborts a running statement if the schema changes."""
+        """Set up the SQLite views of all changed or sharded tables, because a user-defined function may read any.
+
+        This cannot wait for the call: SQLite aborts a running statement if the schema changes.
+        """
         if self._session is not None:
             self.show(" ".join(f"t{table.oid}" for table in self._session[1].tables))
         if sharded := self._sharded():
@@ -268,7 +274,10 @@ class Connection:
 
 
 def _with_safe_point(function: Callable[..., Any], *, is_strict: bool) -> Callable[..., Any]:
-    """Add a safe point after each call: SQLite counts a call as one instruction, however long it takes."""
+    """Wrap a SQL function to check for a cancel or timeout after each call.
+
+    SQLite's own check counts a call as one instruction, however long it takes.
+    """
 
     def call(*arguments: Value) -> Any:
         if is_strict and None in arguments:
@@ -299,7 +308,7 @@ def _side_by_side(parts: Sequence[tuple[Callable[..., Iterable[Row]], int, int]]
 
 
 def _group(needed: RequiredFunction, moment: Callable[[], StatementContext]) -> Callable[[], Accumulator]:
-    """Return a factory of per-group accumulators, which get the statement context and argument types if needed."""
+    """Return a factory of an aggregate's per-group state, given the statement context and argument types if needed."""
     does = needed.does
     assert isinstance(does, Aggregate) and does.make is not None, "those without are text"
     factory = does.make

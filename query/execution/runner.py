@@ -46,7 +46,7 @@ CATCH_UP_PAUSES_S = (0.0, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
 
 
 class NeedsThread(apsw.InterruptError):
-    """A job on the event loop has to wait for other nodes. It restarts in a thread, without being marked as slow."""
+    """Raised when a statement on the event loop must wait for other nodes. It restarts in a thread, not marked slow."""
 
 
 class NeedsWorker(Exception):
@@ -101,11 +101,14 @@ class Runner:
 
     @property
     def limit_s(self) -> float:
-        """The timeout for the next job or wait."""
+        """The seconds that `statement_timeout` allows for the statement's next piece of work or wait."""
         return self.timeout_s if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
     def begin_nesting(self) -> None:
-        """Make later jobs share one `statement_timeout` until `deadline` is cleared, and never use the worker."""
+        """Make a statement and those nested in its functions share one `statement_timeout`, and stay in this process.
+
+        The caller ends this by clearing `deadline`.
+        """
         self.deadline, self._statement, self.may_leave = time.monotonic() + self.timeout_s, 0, None
 
     def refuse_late(self) -> None:
@@ -114,7 +117,7 @@ class Runner:
             raise self._ended()
 
     def cancel(self) -> None:
-        """Make the running job or wait stop soon. Any task may call this."""
+        """Cancel the session's current statement, whether it is running or waiting. Any task may call this."""
         self._is_cancelled = True
         self._pause.cancel()
         self._job_deadline.expire()
@@ -136,7 +139,7 @@ class Runner:
         return between
 
     def pause(self, seconds: float) -> None:
-        """Sleep inside a job. A job on the event loop is interrupted instead, and restarts in a thread."""
+        """Sleep inside a statement, for `pg_sleep`. A statement on the event loop restarts in a thread first."""
         if self._until != NEVER:
             raise apsw.InterruptError("it has to wait")
         trio.from_thread.run(self._wait, min(seconds, self._ends - time.monotonic()))
@@ -145,7 +148,7 @@ class Runner:
             self._job_deadline.check()
 
     def require_thread(self) -> None:
-        """Raise `NeedsThread` if the running job is on the loop."""
+        """Raise `NeedsThread` if the statement is running on the event loop, so that it restarts in a thread."""
         if self._until != NEVER:
             raise NeedsThread("it reads a sharded table")
 
@@ -209,7 +212,7 @@ class Runner:
             self._until = NEVER
 
     def _take_turn(self, job: Callable[[], T], seconds: float) -> T:
-        """Run a job on the event loop. Python code gets a second time slice to process SQLite's results."""
+        """Run SQLite work on the event loop for one time slice, plus a second one for Python to process the results."""
         self._job_deadline = CpuBudget(2 * seconds, min(self._until, self._ends))
         return run_until(self._job_deadline, partial(translated, job))
 
@@ -221,7 +224,7 @@ class Runner:
         is_long: bool = False,
         is_resumed: bool = False,
     ) -> T:
-        """Run a job and return its result: first on the event loop, and again in a thread if it is slow.
+        """Run a statement's SQLite work and return its result: on the event loop, and again in a thread if it is slow.
 
         Args:
             job: Must be restartable.
@@ -231,7 +234,7 @@ class Runner:
 
         Raises:
             SqlError: 57014 on a cancel or timeout.
-            TakesLong: See `may_leave`.
+            NeedsWorker: The job is slow, and its statement can restart in the worker process.
         """
         if self._is_cancelled:
             raise SqlError("57014", "canceling statement due to user request")
@@ -271,7 +274,7 @@ class Runner:
                 self._turns.was_long(self._statement)
 
     async def _run_until_current(self, job: Callable[[], T], again: Callable[[], object] | None, ends: float) -> T:
-        """Run a job in a thread, and retry it in a newer snapshot while this node lags behind the shards' nodes."""
+        """Run SQLite work in a thread, retrying while its snapshot is older than the shard data on other nodes."""
         for pause_s in CATCH_UP_PAUSES_S:
             try:
                 return await self._run_aside(job, ends)
@@ -304,7 +307,7 @@ class Runner:
             self._thread_cpu_s = time.thread_time() - began
 
     async def run_between(self, job: Callable[[], T], *, is_long: bool) -> T:
-        """Run a housekeeping job that neither counts toward the statement's timeout nor moves it to the worker."""
+        """Run internal SQLite work that is exempt from `statement_timeout` and never offloaded to another process."""
         before = self.timeout_s, self.deadline, self.may_leave, self._statement
         self.timeout_s, self.deadline, self.may_leave, self._statement = NEVER, None, None, 0
         try:

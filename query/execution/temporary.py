@@ -1,7 +1,7 @@
 """A session's temporary objects, in the schema `pg_temp`. They are private and end with the session.
 
-Their definitions are kept here and merged into the committed catalog. Their rows stay in the overlay between
-transactions.
+Their definitions are kept here and merged into the committed catalog. Their rows stay in the session's private SQLite
+tables, which otherwise hold only uncommitted changes.
 """
 
 from __future__ import annotations

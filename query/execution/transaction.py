@@ -1,7 +1,7 @@
 """A SQL transaction: its snapshot, uncommitted writes, savepoints and commit.
 
-If a statement is the whole transaction, its rows can go straight into the commit entry. Otherwise they are kept in the
-overlay, where later statements see them. See docs/design/sql.md.
+If a statement is the whole transaction, its rows can go straight into the commit's Raft entry. Otherwise they are kept
+in the overlay, the session's store of uncommitted rows, where later statements see them. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -182,7 +182,7 @@ class Transaction:
             raise error
 
     def _is_outdated(self, *, is_strict: bool) -> bool:
-        """Return whether catalog changes affect the statement. A `setval` does only if it drew from that sequence."""
+        """Return whether concurrent DDL, or a `setval` on a sequence that it drew from, invalidates the statement."""
         newest = self.tools.short_reads.newest_catalog()
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
         is_old = not newest.plans_as(self.stored) if is_strict else is_affected(self.holder.needs, self.stored, newest)
@@ -213,7 +213,7 @@ class Transaction:
         return self.locked.take(self.catalog.table(table), row, stamp, strength, wait)
 
     def keep_locked(self) -> bool:
-        """Record the rows that the statement has locked. Return False if it must restart; see `LockedRows.keep`."""
+        """Record the versions of the rows just locked. Return False if one has changed, so the statement restarts."""
         return self.locked.keep(self.tools.connection.sqlite, self.stored, is_snapshot=self.has_snapshot)
 
     async def wait_for(self, other: Holder) -> None:
@@ -245,7 +245,7 @@ class Transaction:
         return len(taken)
 
     async def fetch_values(self, sequence: int, taken: int) -> None:
-        """Reserve more values of a sequence than the statement had drawn when it ran out."""
+        """Reserve sequence values through Raft for a statement that ran out after drawing `taken` of them."""
         await self.tools.sequences.fetch(sequence, self.tools.short_reads.newest_catalog(), taken)
 
     def restart(self, sequences: Several[tuple[int, int]]) -> None:
@@ -316,7 +316,7 @@ class Transaction:
     async def _changed(
         self, changes: Several[EmittedChange], job: Callable[[WriteExecutor], list[Changed]], *, is_last: bool
     ) -> list[Changed]:
-        """Run a write job and lock its rows, restarting it after each wait or race. Return its changes."""
+        """Execute a write and lock its rows, restarting after a lock wait or concurrent update. Return its changes."""
         for written in changes:
             if self.is_read_only and not self.is_temporary(written.table):
                 raise SqlError("25006", f"cannot execute {written.kind.upper()} in a read-only transaction")
@@ -371,7 +371,7 @@ class Transaction:
         return found
 
     def take_images(self, changes: Several[Changed], referenced: Rows) -> None:
-        """Keep what the commit needs of the sharded rows that a statement has changed, locked or referred to."""
+        """Save copies of the sharded rows that a statement changed, locked or referenced, for checks at commit."""
         if self.registration.since is not None:
             self.locked.fetch_keys(self.tools.connection, self.stored)
             self.images.take(self.stored, chain(self.locked.found, *(change.rows for change in changes)))
@@ -464,7 +464,7 @@ class Transaction:
             self.end()
 
     def end(self) -> None:
-        """Release the snapshot and locks, and clear the overlay except for the committed rows of temporary tables."""
+        """Release the snapshot and locks, and discard the session's private rows except committed temporary ones."""
         self.registration.end()
         if self.has_snapshot and self.tools.connection.sqlite.in_transaction:
             self.tools.connection.sqlite.execute("COMMIT")  # affects only SQLite's temporary tables

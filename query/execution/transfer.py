@@ -1,6 +1,7 @@
-"""The state that is transferred when a transaction moves between the SQL process and the worker.
+"""The state sent when a transaction moves between the main SQL process and the worker process for long statements.
 
-Rows keep their overlay versions, so a savepoint means the same in both processes. See docs/design/sql.md.
+Rows keep the numbers of the writes that made them, so a savepoint means the same in both processes. See
+docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ MovedRow = tuple[int, int, int, int, tuple[Value, ...] | None]
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """The counters of a transaction's overlay, and the tables and columns that it has written."""
+    """A summary of a transaction's writes for another process: write and row counters, and the columns written."""
 
     version: int
     new: int  # the id of the last inserted row

@@ -29,7 +29,10 @@ LAPSES_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class LockResult:
-    """The result of a lock request. This node has applied all commits of the locks' previous holders."""
+    """The result of a follower's lock request to the leader: what was granted, and whether the statement must restart.
+
+    By then, this node has applied all commits of the locks' previous holders.
+    """
 
     is_anew: bool  # it has waited, or has not got all: whoever wanted them looks again, and asks again
     new: Sequence[Want] = ()  # those that it had not had
@@ -38,7 +41,7 @@ class LockResult:
 
 
 class LockClient:
-    """A client of the lock manager on another node, for the lifetime of one tunnel.
+    """Requests a follower's row and table locks from the lock manager on the leader, for one connection's lifetime.
 
     Args:
         locks: This process's lock table.

@@ -25,7 +25,7 @@ PERMITS_MAX = 256
 
 
 class HeldInsertLocks:
-    """The cached insert locks that a follower holds, for the lifetime of its tunnel to the lock manager."""
+    """A follower's permissions to insert into tables without lock requests, valid while connected to the leader."""
 
     def __init__(self, say: Callable[[WantsPermit], None]) -> None:
         self._say = say
@@ -80,7 +80,7 @@ class HeldInsertLocks:
 
 
 class GrantedInsertLocks:
-    """The cached insert locks that the lock manager has granted to one node."""
+    """The leader's record of the permissions that it has given one node to insert into tables without lock requests."""
 
     def __init__(self, locks: RowLocks, say: Callable[[Permitted], None]) -> None:
         self._locks, self._say = locks, say

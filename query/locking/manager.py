@@ -30,7 +30,7 @@ HOLDERS_MAX = 16 * 1024
 
 
 class LockManager:
-    """Serves the lock requests of one other node, for the lifetime of its tunnel.
+    """Serves one follower's row and table lock requests on the leader, for as long as their connection lasts.
 
     Args:
         locks: This process's lock table.
@@ -82,7 +82,7 @@ def _is_sound(want: Want) -> bool:
 
 
 class _Request:
-    """A lock request (`Ask`) that has not been answered yet."""
+    """A follower's lock request that the leader is still processing, possibly waiting for another transaction."""
 
     def __init__(
         self, locks: RowLocks, access: Access, holder: Holder, ask: Ask, say: Callable[[Granted], None]

@@ -1,4 +1,4 @@
-"""The messages between the lock manager and another node's SQL process, delivered in order through one tunnel."""
+"""The messages between the leader's lock manager and a follower's SQL process, sent in order over one connection."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LAYERS_MAX = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Want:
-    """A lock on a table, on some of its rows, or on key values. It is granted completely or not at all."""
+    """One item of a lock request: a table, some of its rows, or key values. It is granted completely or not at all."""
 
     oid: int
     mode: str = ""  # of a table's lock; "": it is none
@@ -111,7 +111,7 @@ class LetGo:
 @LOCKS.message("locks.wants-permit")
 @dataclass(frozen=True, slots=True)
 class WantsPermit:
-    """Requests or returns a cached insert lock (`query.locking.insert_locks`)."""
+    """A follower's message that requests or gives back the permission to insert into a table without lock requests."""
 
     scope: tuple[int, ...]
     wants: bool
@@ -120,7 +120,7 @@ class WantsPermit:
 @LOCKS.message("locks.permitted")
 @dataclass(frozen=True, slots=True)
 class Permitted:
-    """Grants or recalls a node's cached insert lock."""
+    """The leader's message that grants or recalls a node's permission to insert into a table without lock requests."""
 
     scope: tuple[int, ...]
     holds: bool
@@ -129,7 +129,10 @@ class Permitted:
 @LOCKS.message("locks.tenure")
 @dataclass(frozen=True, slots=True)
 class Tenure:
-    """Announces the lock epoch, a random id, under which the node holds its current and future locks."""
+    """The leader's announcement of the lock epoch, a random id that changes whenever locks may have been lost.
+
+    The receiving node holds its current and future locks under this epoch, and names it in its commits.
+    """
 
     number: int
 

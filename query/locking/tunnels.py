@@ -1,4 +1,4 @@
-"""The SQL process's lock tunnels: one to the lock manager on a follower, or one per other node on the leader."""
+"""The connections (tunnels) that carry lock messages between SQL processes: one from each follower to the leader."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 
 class TunnelEnds:
-    """Dispatches the messages of one SQL process's lock tunnels.
+    """Dispatches the lock messages that this SQL process exchanges with other nodes through the local daemon.
 
     Args:
         locks: The process's lock table.

@@ -153,7 +153,7 @@ class SqlSession:
             state.transaction.know(state.stored_catalog())
 
     async def understood(self, text: str, parameter_types: Sequence[int]) -> Prepared:
-        """Prepare a statement against the local catalog. Unlike `prepare`, do not retry after a read barrier."""
+        """Prepare a statement against this node's catalog, without catching up with the leader if a name is unknown."""
         state = self.state
         if (elsewhere := await offload.understood(state, text, parameter_types)) is not None:
             return elsewhere
@@ -202,7 +202,7 @@ class SqlSession:
         await self._plan(prepared, self.state.catalog)
 
     def _raise_unknown(self) -> None:
-        """Raise the pending error if a fast-path commit's outcome is unknown.
+        """Raise the saved error if the last statement proposed a commit whose outcome is unknown.
 
         An error from replanning that statement would wrongly suggest that it had no effect.
         """
@@ -250,7 +250,7 @@ class SqlSession:
     async def _execute_somewhere(
         self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
     ) -> Execution:
-        """Execute a statement locally, or in the worker if it proves slow."""
+        """Execute a statement in this process, and restart it in the separate worker process if it proves slow."""
         is_first = self.state.transaction is None
         try:
             return await self._execute_any(prepared, parameters, is_last=is_last)
@@ -328,7 +328,7 @@ class SqlSession:
         raise StalePlan
 
     async def _see_enough(self, prepared: PreparedStatement) -> None:
-        """Wait until this node's copy is fresh enough for the statement and the session's read level."""
+        """Wait until this node's replica is fresh enough for the statement and the session's read consistency level."""
         state, deadline = self.state, trio.current_time() + BARRIER_S
         only_reads = prepared.plan.only_reads
         notice = await see(state.shared.access, state.bearings, only_reads=only_reads, deadline=deadline)

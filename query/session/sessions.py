@@ -41,7 +41,7 @@ class Sessions:
     Args:
         access: The interface to the node.
         worker: The process for long statements; None to execute them locally.
-        long_plans: See `Planner`.
+        long_plans: The number of plans to cache for very long statements.
         limits: This node's limits.
     """
 
@@ -78,7 +78,7 @@ class Sessions:
         return self._begin(*await self._admit(user, database), options)
 
     async def begin_or_relay(self, user: str, database: str, options: Mapping[str, str]) -> SqlSession | Relay:
-        """Begin a session as `begin` does, or a relay if the database is attached."""
+        """Open a SQL session, or a proxy connection if the database is served by an external PostgreSQL server."""
         connection, found, role = await self._admit(user, database)
         if not isinstance(found, Instance):
             return self._begin(connection, found, role, options)

@@ -239,7 +239,7 @@ class SessionState:
         error.detail = error.why = with_labels(error.detail, self.settings)
 
     def is_leased(self) -> bool:
-        """Return whether a read lease shows this node's copy to be current. Check again after computing a result."""
+        """Return whether a Raft read lease proves this node's replica current. Check again after computing a result."""
         return self.bearings.read_level != QUORUM and self.shared.access.is_newest()
 
     def moment(self, statement_us: int) -> StatementContext:

@@ -1,7 +1,7 @@
-"""The SQL process's client of the worker process, which sends statements and receives rows.
+"""Sends long statements from the main SQL process to a separate worker process, and receives their rows.
 
-The worker starts with the first long statement, and exits after an idle period. The SQL process serves the worker's
-calls to the node in the same way as the daemon serves its own.
+The worker starts with the first long statement, and exits after an idle period. The main SQL process relays the
+worker's Raft proposals and read barriers to the node's daemon.
 """
 
 from __future__ import annotations
@@ -142,13 +142,13 @@ class Statement:
 
 
 class WorkerProcess:
-    """One worker process, from its start to its exit.
+    """The main SQL process's handle on one worker process for long statements, from its start to its exit.
 
     Args:
         forks: Starts the process.
         begin: Its startup configuration.
         locks: The SQL process's lock table.
-        serve: Starts its calls to shard holders.
+        serve: Starts its calls to the nodes and servers that store shards.
     """
 
     def __init__(self, forks: ForkServer, begin: Begin, locks: RowLocks, serve: Serve | None) -> None:
@@ -343,7 +343,7 @@ class Worker:
         forks: Starts the process.
         begin: Its startup configuration.
         access: Relays its calls to the daemon.
-        serve: Starts its calls to shard holders.
+        serve: Starts its calls to the nodes and servers that store shards.
     """
 
     def __init__(self, forks: ForkServer, begin: Begin, access: NodeAccess, serve: Serve | None = None) -> None:

@@ -31,7 +31,9 @@ from query.worker.snapshots import last_changes, looked_at
 
 
 class HeldRows:
-    """A handle on one transaction's uncommitted rows in the worker. Calls to the worker raise as `Statement.ask`.
+    """A session's handle on its transaction's uncommitted rows, while the worker process stores them.
+
+    Its requests raise the worker's error, or report that the worker has exited (`Statement.ask`).
 
     Args:
         whole: The handle that identifies the transaction in the worker.

@@ -31,7 +31,7 @@ ClaimLocks = Callable[[Claim], Awaitable[bool]]
 
 
 class PendingLocks:
-    """The row and key locks that are still to be requested, grouped by table or key and by lock strength."""
+    """The row and key locks that the worker process has yet to request, grouped by table or key and strength."""
 
     def __init__(self) -> None:
         self.rows: dict[tuple[int, int], list[int]] = {}

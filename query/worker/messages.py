@@ -84,7 +84,7 @@ class Execute:
 @WORK.message("more")
 @dataclass(frozen=True, slots=True)
 class More:
-    """Requests a statement's next rows. The reply is `Found`."""
+    """Asks the worker process for a statement's next batch of result rows. The reply is `Found`."""
 
     number: int
     rows_max: int
@@ -113,7 +113,7 @@ class Hold:
 @WORK.message("holding")
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """The reply that the worker has received the rows of a `Hold`."""
+    """The worker process's acknowledgement of a batch of uncommitted rows, while a transaction moves to it."""
 
     number: int
     last_changes: tuple[tuple[int, int], ...] = ()  # behind the last ones; see `worker.snapshots`
@@ -122,7 +122,7 @@ class Holding:
 @WORK.message("finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """Asks the worker to commit the transaction that it holds. The reply is `Finished`."""
+    """Asks the worker process to commit a transaction whose uncommitted rows it stores. The reply is `Finished`."""
 
     number: int
     asker: Asker
@@ -154,7 +154,7 @@ class HandOver:
 @WORK.message("handed")
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """A batch of uncommitted rows that the worker returns, encoded as in `Hold`."""
+    """A batch of a transaction's uncommitted rows, which the worker process sends back to the client's session."""
 
     number: int
     rows: bytes
@@ -164,7 +164,7 @@ class Handed:
 @WORK.message("cancel")
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Cancels a statement. Its outstanding request still gets a reply."""
+    """Asks the worker process to cancel a statement. The statement's outstanding request still gets a reply."""
 
     number: int
 
@@ -223,7 +223,7 @@ class Refusal:
 @WORK.message("found")
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A batch of result rows. After the last one the statement is committed, unless it is in a held transaction."""
+    """The worker process's reply with a batch of result rows. In autocommit, the last one follows the commit."""
 
     number: int
     columns: tuple[ResultColumn, ...] | None
@@ -260,7 +260,7 @@ class Claim:
 @WORK.message("claimed")
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """The reply to `Claim`: the locks are granted, unless `refusal` is set."""
+    """The reply to the worker process's lock request: the locks are granted, unless `refusal` carries an error."""
 
     number: int
     has_waited: bool  # for another one: it has to be computed anew
@@ -281,7 +281,7 @@ class Borrow:
 @WORK.message("lent")
 @dataclass(frozen=True, slots=True)
 class Lent:
-    """The reply to `Borrow`: more sequence values, or an error."""
+    """The reply to the worker process's request for sequence values: the values, or an error."""
 
     number: int
     values: bytes  # a list, by msgpack
@@ -291,7 +291,7 @@ class Lent:
 @WORK.message("repay")
 @dataclass(frozen=True, slots=True)
 class Repay:
-    """Reports each borrowed sequence's unused count and current value, before the statement's final reply."""
+    """The worker process's report, before a statement's final reply, of each sequence's unused values and `currval`."""
 
     number: int
     left: tuple[tuple[int, int], ...]  # so many of the last ones were not taken

@@ -13,7 +13,10 @@ from query.worker.messages import unpacked_changes
 
 
 class ArrivingRows:
-    """Buffers row batches from the worker in a spill file, and lets the transaction spill while it loads them."""
+    """Collects the uncommitted rows that the worker process sends back, in a temporary file if they are many.
+
+    While the transaction loads them, its own rows move to disk as needed.
+    """
 
     def __init__(self, overlay: Overlay, spill: Spill) -> None:
         self._overlay, self._spill = overlay, spill

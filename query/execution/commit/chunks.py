@@ -1,4 +1,4 @@
-"""Encode a transaction's rows for Raft: in the commit entry, or in chunks staged before it if they are too many."""
+"""Encode a transaction's rows for Raft: in its commit entry or, if too many, in chunks that are proposed before it."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ Row = Sequence[Value]
 
 
 class StreamedRows(Protocol):
-    """Rows that may be too many for memory, and are read while they are sent."""
+    """A transaction's inserted rows, read in batches while they are proposed to Raft: they may not fit in memory."""
 
     def __len__(self) -> int: ...
 
     def packed_lists(self) -> Iterator[bytes]:
-        """Yield the rows as msgpack lists of about one chunk each. Every call starts at the first row."""
+        """Yield the rows as msgpack lists, each sized for one Raft entry. Every call starts at the first row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def check_row(size: int) -> None:
 
 
 def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges, ...] | None:
-    """Encode all changes as one chunk. Return None if they exceed `bytes_max`, or are too many to encode quickly."""
+    """Encode a transaction's changes for one Raft entry; None if over `bytes_max`, or too many to encode quickly."""
     found, left, size = [], FEW_ROWS, 0
     pack = msgpack.Packer(buf_size=SMALL_BYTES).pack
     for each in changes:
@@ -95,7 +95,10 @@ def in_one(changes: Sequence[ChangedRows], bytes_max: int) -> tuple[TableChanges
 
 
 def _parts(changes: ChangedRows) -> Iterator[tuple[TableChanges, int]]:
-    """Split one table's changes into parts, with their sizes. Deletes come first, because their keys may be reused."""
+    """Yield one table's row changes as encoded batches for Raft entries, each with its size in bytes.
+
+    Deletes come first, because their keys may be reused.
+    """
     emptied = changes.emptied
     empty = TableChanges(changes.table, changes.definition, changes.columns)
     kinds = ("deleted", changes.deleted), ("updated", changes.updated), ("inserted", changes.inserted)
@@ -120,7 +123,7 @@ def _with(empty: TableChanges, rows: Mapping[str, bytes], *, emptied: bool) -> T
 
 
 def packed_lists(rows: Sequence[Row]) -> Iterator[bytes]:
-    """Yield the rows as msgpack lists of about one chunk each, estimating the row count from the previous list."""
+    """Yield rows as msgpack lists, each sized for one Raft entry, estimating the row count from the previous list."""
     sample = rows[:SAMPLE_ROWS]
     place, count = 0, _fitting(sample, msgpack.packb(sample))
     while place < len(rows):
@@ -134,5 +137,5 @@ def packed_lists(rows: Sequence[Row]) -> Iterator[bytes]:
 
 
 def _fitting(part: Sequence[Row], packed: bytes) -> int:
-    """Estimate how many rows like these fill a chunk."""
+    """Estimate how many rows fill one Raft entry of a large commit, from a sample of rows and its encoding."""
     return max(1, len(part) * PIECE_BYTES // (len(packed) + 1) - 1)

@@ -1,8 +1,8 @@
 """Detect conflicts between a transaction's DDL and DDL that was committed concurrently.
 
-Certification ensures that no definition is overwritten unseen and that dependencies exist. It cannot check, for
-example, that an index still fits its table's columns. So the proposer checks, and the entry names the catalog version
-that was checked.
+When a node applies a commit, it checks that no definition is overwritten unseen and that dependencies exist. It cannot
+check, for example, that an index still fits its table's columns. So the proposing node checks, and the Raft entry names
+the catalog version that was checked.
 """
 
 from __future__ import annotations

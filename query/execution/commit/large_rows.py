@@ -1,7 +1,7 @@
-"""Split updates and deletes of large rows into parts that are each quick to apply.
+"""Split a transaction's updates and deletes of large rows into batches that are each quick to apply.
 
-An entry's size does not bound its cost: ten bytes can delete a row of ten megabytes. The store applies a staged
-transaction one part per step, so large rows are spread over many parts.
+A Raft entry's size does not bound its cost: ten bytes can delete a row of ten megabytes. The state machine applies a
+multi-entry transaction one batch at a time, so large rows are spread over many batches.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Weights = Mapping[Value, tuple[int, int]]
 
 
 def are_light(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> bool:
-    """Return whether these rows are small enough to apply in one step.
+    """Return whether a commit's updated and deleted rows are small enough for the state machine to apply at once.
 
     A table's only changed row cannot be split, so it is not measured.
     """
@@ -43,7 +43,7 @@ def are_light(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]
 
 
 async def in_steps(reads: ShortReads, stored: Catalog, changes: Sequence[ChangedRows]) -> list[ChangedRows]:
-    """Return the changes in the same order, splitting any that touch too many bytes to apply in one step.
+    """Return a commit's row changes in order, splitting any too large for the state machine to apply at once.
 
     Raises:
         SqlError: 54000 if a row would grow too large.

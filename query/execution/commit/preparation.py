@@ -30,8 +30,8 @@ async def commit_changes(
 
     Args:
         objects: The transaction's catalog changes, including those of temporary objects.
-        direct: The rows of its only statement, if they bypassed the overlay.
-        reads: The tables that must be unchanged; see `Transaction.lock`.
+        direct: The rows of its only statement, if they were not stored for later statements to see.
+        reads: The tables that no other transaction may have changed; see `Transaction.lock`.
     """
     tools = transaction.tools
     await take_referred(transaction)
@@ -84,7 +84,7 @@ def _changed_rows(transaction: Transaction, direct: Changed | None, *, has_objec
 
 
 async def _sharding(transaction: Transaction, rows: Sequence[ChangedRows], defined: Defined) -> Sharding | None:
-    """Return what a `ShardedCommit` adds, or None if the commit involves no sharded table."""
+    """Return the extra data for a commit's conflict checks on sharded tables, or None if it involves no such table."""
     involved = involved_tables(transaction.catalog)
     if not involved and not defined:
         return None

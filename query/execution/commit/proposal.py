@@ -1,4 +1,4 @@
-"""Build a transaction's commit entry and propose it to Raft, first staging whatever does not fit."""
+"""Build a transaction's commit entry and propose it to Raft, sending what does not fit in earlier entries."""
 
 from __future__ import annotations
 
@@ -68,7 +68,10 @@ TRIES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Sharding:
-    """The parts of a `ShardedCommit` that other commits lack."""
+    """The extra data that a commit on sharded tables carries, so that every node can check it for conflicts.
+
+    It has the Raft index at which the transaction began, and copies of the rows that it changed, locked or referenced.
+    """
 
     since: int
     images: Sequence[RowImages]  # each fits into an entry
@@ -83,7 +86,10 @@ async def propose(
     reliance: Reliance | None,
     sharding: Sharding | None = None,
 ) -> None:
-    """Commit the entry and its rows through Raft, staging what does not fit. The rows were read under `stored`."""
+    """Commit a transaction through Raft, sending what does not fit in its commit entry in earlier entries.
+
+    `stored` is the catalog under which the rows were read.
+    """
     once = partial(_propose, tools, entry, rows, stored, shared, reliance, sharding)
     await (once() if sharding is None else retry_while_full(tools.runner, once))
 
@@ -150,7 +156,10 @@ def _relying(
 
 
 class _Staged:
-    """Proposes the chunks that precede one commit. `name` identifies them, and is empty until the first one."""
+    """Proposes a large transaction's data to Raft in several entries, ahead of its commit entry.
+
+    `name` is the random id that links them to the commit; it is empty until the first is sent.
+    """
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -234,7 +243,7 @@ async def propose_defined(
 
 
 def changed_rows(written: EmittedChange, table: Table, outcome: Outcome, catalog: Catalog) -> ChangedRows:
-    """Convert one statement's changed rows to their commit form, bypassing the overlay."""
+    """Convert the rows that an autocommit statement changed directly to the form that its Raft entry needs."""
     entry, rows = catalog.entry_of(table.oid), outcome.rows
     if written.kind == "insert":
         return ChangedRows(table.oid, entry, written.columns, inserted=[row.values or () for row in rows])

@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 async def take_changed(
     transaction: Transaction, found: Sequence[Changed], keys: Keys, races: RaceDetector, *, is_last: bool
 ) -> Holder | None:
-    """Lock the rows and key values that a statement changes.
+    """Lock the rows and unique key values that a statement changes.
 
-    Return None on success, a holder to wait for before restarting, or the transaction's own holder to restart now.
+    Return None on success. Otherwise the statement must restart: the result is the lock state of the transaction to
+    wait for, or this transaction's own if no wait is needed.
     """
     locks, holder = transaction.tools.locks, transaction.holder
     if not is_last and KEY_SHARE in keys:
@@ -75,13 +76,16 @@ async def is_late(transaction: Transaction, found: Sequence[Changed], races: Rac
 
 
 def _new_layer(transaction: Transaction) -> int:
-    """Start a lock layer that can be released separately, merging earlier ones down to the last savepoint."""
+    """Start a group of locks that the transaction can release separately, and return its number.
+
+    Earlier groups since the last savepoint are merged first.
+    """
     transaction.holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
     return transaction.holder.save()
 
 
 def _is_permitted(transaction: Transaction, found: Sequence[Changed]) -> bool:
-    """Return whether the statement only inserts a few rows, and this node's cached insert lock covers them."""
+    """Return whether a statement is a small INSERT that the leader has allowed this node to run without locking."""
     keeper, stored = transaction.tools.locks.keeper, transaction.stored
     if keeper is None or len(found) != 1 or transaction.locked.wanted:
         return False
@@ -139,7 +143,7 @@ async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool
 
 
 async def take_referred(transaction: Transaction) -> None:
-    """Lock the rows that deferred foreign keys reference. Raises as `DeferredReferences.find`.
+    """Lock the rows that deferred foreign keys reference. Raises 23503 if one is missing, or 40001 on a conflict.
 
     This happens only at commit, so that two transactions that each inserted a child can still lock the parent in turn.
     """
@@ -160,7 +164,10 @@ async def take_referred(transaction: Transaction) -> None:
 
 
 async def _find_parents(transaction: Transaction, parents: DeferredReferences) -> Rows:
-    """Find the referenced rows. If one is missing, retry after a read barrier, because it may be newly committed."""
+    """Find the rows that a transaction's deferred foreign keys reference.
+
+    If one is missing, retry after a Raft read barrier, because it may be newly committed.
+    """
     tools = transaction.tools
     find = partial(tools.runner.run_between, parents.find, is_long=not tools.overlay.has_few_rows)
     try:
@@ -190,7 +197,10 @@ async def wait_for(transaction: Transaction, other: Holder) -> None:
 
 
 def _were_only_locked(transaction: Transaction) -> bool:
-    """Return whether the awaited rows are few, unchanged since the snapshot, and not wanted with `REMOVAL`."""
+    """Return whether the rows that a transaction waited for were only locked, and not changed, since its snapshot.
+
+    False also if they are too many to check, or if the transaction wants to delete them or change their keys.
+    """
     tools, (rows, strength) = transaction.tools, transaction.holder.refused or (0, NO_LOCK)
     if isinstance(rows, int) or strength == REMOVAL or sum(map(len, rows.values())) > FEW_ROWS:
         return False

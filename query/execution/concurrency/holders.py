@@ -69,22 +69,25 @@ class Holder:
         """Callbacks to run when this holder releases locks."""
 
     def note(self, plan: Plan) -> None:
-        """Record a plan that the transaction executes."""
+        """Remember an executed statement's plan, to decide later if the transaction may commit after losing locks."""
         if len(self.plans) < PLANS_MAX:
             self.plans += (plan,)
 
     def lapse(self) -> None:
-        """Mark all locks held so far as lost: they no longer block transactions on other nodes."""
+        """Mark the transaction's locks as lost, as after a leader change: they no longer block other nodes."""
         self.has_lapsed = True
         for layer in filter(None, self.layers):
             layer[LAPSED] = {oid for oid, _ in layer}
 
     def lapsed(self) -> set[int]:
-        """Return the oids of the tables and unique keys on which locks were lost; negated for table-level locks."""
+        """Return the oids of the tables and unique keys on which the transaction lost locks, as by a leader change.
+
+        The oid is negated for a table-level lock.
+        """
         return {oid for layer in self.layers for oid in layer.get(LAPSED, ())}
 
     def save(self) -> int:
-        """Start a lock layer for a savepoint, and return the number with which `RowLocks.release` rolls back to it."""
+        """Start a new group of locks for a savepoint, and return the number by which ROLLBACK TO releases it."""
         if self.layers[-1] or self.session is not None:
             self._add_layer()
         return len(self.layers) - 1
@@ -94,7 +97,7 @@ class Holder:
         self.marks.append(len(self.noted))
 
     def forget(self, kept: int) -> None:
-        """Merge all later lock layers into layer `kept`, because their savepoints no longer exist."""
+        """Merge the locks taken under savepoints that no longer exist into the earlier savepoint level `kept`."""
         into = self.layers[kept]
         for layer in self.layers[kept + 1 :]:
             for key, numbers in layer.items():
@@ -108,14 +111,17 @@ class Holder:
         self.merged = kept if self.merged is None else min(self.merged, kept)
 
     def follow(self, merged: int, layer: int) -> None:
-        """Mirror the lock layers of a remote transaction: merge down to `merged`, then add layers up to `layer`."""
+        """Mirror on the leader the savepoint levels by which another node's transaction groups its locks.
+
+        Levels after `merged` are merged into it, and empty ones are then added up to `layer`.
+        """
         if merged < len(self.layers):
             self.forget(merged)
         while len(self.layers) <= layer:
             self._add_layer()
 
     def has(self, table: int, numbers: AbstractSet[int], strength: int) -> bool:
-        """Return whether one of this holder's lock sets covers all these rows with at least this strength."""
+        """Return whether one of this transaction's sets of locked rows has all these rows, at least this strongly."""
         return any(
             whose == table and held >= strength and numbers <= own
             for layer in self.layers
@@ -156,9 +162,9 @@ tables (`as_parent`).
 
 
 def as_parent(table: int) -> int:
-    """Return the lock id that stands for all foreign key references to a table.
+    """Return the lock id that stands for all foreign key references to a table: its negated oid.
 
-    While a transaction holds that lock, no reference may be added under a cached insert lock.
+    While a transaction holds that lock, writers that add a reference cannot skip locking the referenced row.
     """
     return -table
 
@@ -175,7 +181,7 @@ class CachedInsertLock(Holder):
         self._call_back: Callable[[], None] | None = call_back
 
     def call_back(self) -> None:
-        """Recall the cached lock from its node. Later calls do nothing."""
+        """Ask the node that holds this permission to insert without locking to return it. Later calls do nothing."""
         call, self._call_back = self._call_back, None
         if call is not None:
             call()

@@ -58,7 +58,7 @@ class RowLockConflict(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ShareLockedRows:
-    """The share-locked rows that a commit verifies without changing them."""
+    """The rows locked FOR SHARE or FOR KEY SHARE, as a commit lists them to verify that they are unchanged."""
 
     seen: tuple[RowsSeen, ...]
     as_changes: tuple[TableChanges, ...]  # the same rows as no-op updates, for a mesh below `SHARING_LEVEL`
@@ -111,12 +111,15 @@ class LockedRows:
         return self._last
 
     def rely(self, sqlite: apsw.Connection) -> None:
-        """Record the current log index, once: later reads may depend on a row, table or foreign key lock."""
+        """Record the Raft index from which the transaction's reads may depend on its locks; only the first call counts.
+
+        The commit uses it to detect conflicting locks that another leader has granted.
+        """
         if not self.since:
             self.since = sqlite.execute("SELECT max(entry) FROM store.changed").get
 
     def rely_since(self, since: int) -> None:
-        """Merge the `since` log index that another process recorded, keeping the earlier one."""
+        """Adopt from another process the Raft index since which the transaction relies on locks, if it is earlier."""
         self.since = min(self.since, since) or self.since or since
 
     def packed(self) -> bytes:
@@ -125,7 +128,7 @@ class LockedRows:
         return packed
 
     def take_over(self, packed: bytes) -> None:
-        """Restore the state that `packed` serialized in another process."""
+        """Load the locked rows' versions from the process that has run this transaction so far."""
         self._stamps, self.shared, since = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
         self.rely_since(since)
 
@@ -151,7 +154,7 @@ class LockedRows:
                 self.shared[table, row] = staying
 
     def begin_statement(self) -> None:
-        """Clear the rows collected by the previous statement or attempt."""
+        """Clear the rows that the previous statement, or its previous attempt, selected for locking."""
         self._last.clear()
         self._fetched.clear()
         self.wanted.clear()
@@ -168,14 +171,14 @@ class LockedRows:
         self._skipped.update((table.oid, row) for row in rows)
 
     def take(self, table: Table, row: int, stamp: int, strength: int, wait: str) -> bool:
-        """Lock a row that a statement has found. Return False if SKIP LOCKED skips it.
+        """Lock a row that a FOR UPDATE or FOR SHARE query has found. Return False if SKIP LOCKED skips it.
 
         Args:
             strength: See `query.bind.locking.STRENGTHS`.
             wait: The wait policy: "", `NOWAIT` or `SKIP_LOCKED`.
 
         Raises:
-            RowTaken: Another transaction holds a conflicting lock.
+            RowLockConflict: Another transaction holds a conflicting lock.
             SqlError: 55P03, the same with NOWAIT.
         """
         other = None
@@ -200,7 +203,10 @@ class LockedRows:
         raise RowLockConflict(other)
 
     def fetch_keys(self, connection: Connection, stored: Catalog) -> None:
-        """Prefetch the keys of sharded rows locked FOR KEY SHARE, because `keep` cannot wait for other nodes."""
+        """Fetch from the shards the key values of rows locked FOR KEY SHARE, which the commit will verify.
+
+        The later step that records them (`keep`) cannot wait for other nodes.
+        """
         wanted: dict[int, list[Row]] = {}
         for (table, row, _), strength in self._last.items():
             if strength == KEY_SHARE and isinstance(stored.find(table), ShardedTable):

@@ -109,7 +109,10 @@ class RowLocks:
                 holder.lapse()
 
     def tenure_of(self, holder: Holder) -> int | None:
-        """Return the lock epoch in which the holder held all its locks, or `NO_TENURE` if it has lost some."""
+        """Return the lock epoch in which a transaction held all its locks, or `NO_TENURE` if it has lost some.
+
+        The epoch is a random id that the lock manager replaces whenever locks may have been lost.
+        """
         if self.tenure is None:
             return None
         return NO_TENURE if holder.has_lapsed else (self.keeper or self).tenure
@@ -195,10 +198,10 @@ class RowLocks:
         return bool(self._keyed)
 
     def take_keys(self, holder: Holder, keys: Keys, *, is_last: bool) -> Holder | None:
-        """Lock key values and referenced rows. Return a blocking holder, or None on success.
+        """Lock the unique key values and referenced rows that a statement's constraint checks depend on.
 
-        Args:
-            is_last: The transaction commits right away, so it need not count for `have_keys`.
+        Return the blocking transaction, or None on success. `is_last` means that the transaction commits right away, so
+        other inserts need not start checking for locked keys.
         """
         if keys and not is_last:
             if self.permits and (permit := self._call_back(holder, keys.get(UPDATE, ()))) is not None:
@@ -214,9 +217,10 @@ class RowLocks:
         return None
 
     def let_refer(self, holder: Holder, parents: Scope) -> bool:
-        """Return whether a committing transaction may leave its foreign keys to certification, and lock no rows.
+        """Return whether a committing transaction may skip locking the rows that its foreign keys reference.
 
-        If so, it holds a cached insert lock on the referenced tables (`as_parent`) until it ends.
+        The keys are then checked only when the commit is applied. Until the transaction ends, it holds one lock per
+        referenced table instead, for which FOR UPDATE on that table waits.
         """
         if self.keeper is not None or self.tables.are_intended(parents):
             return False
@@ -227,7 +231,7 @@ class RowLocks:
         return True
 
     def end_permit(self, permit: CachedInsertLock) -> None:
-        """Release a cached insert lock, once all writes made under it are committed or rejected."""
+        """End a permission to write without row or key locks, once all its writes are committed or rejected."""
         self.permits.remove(permit)
         self.release(permit)
 
@@ -256,7 +260,7 @@ class RowLocks:
         return [each for each in dict.fromkeys(noted) | self._large if each is not but and has_rows_of(each, table)]
 
     def may_permit(self, scope: Scope) -> bool:
-        """Return whether a cached insert lock can be granted, because no insert in its scope would have to wait.
+        """Return whether a node may be allowed to insert into a table without lock requests: no insert would wait.
 
         A key that is only referenced already exists, so it blocks no insert.
         """
@@ -265,7 +269,7 @@ class RowLocks:
             return not has_keys and all(map(self.tables.is_open, scope[:1])) and not self.tables.are_intended(scope[1:])
 
     def _call_back(self, holder: Holder, oids: Collection[int]) -> CachedInsertLock | None:
-        """Recall all cached insert locks on these tables or keys, and return one to wait for."""
+        """Recall all permissions to insert without locking that cover these tables or keys; return one to wait for."""
         found = None
         for permit in self.permits:
             if not permit.scope.isdisjoint(oids) and permit.waits_for is not holder:
@@ -337,7 +341,7 @@ class RowLocks:
             waiter.leave()
 
     def release(self, holder: Holder, *, kept: int | None = None) -> None:
-        """Release all of a holder's locks, or only those taken since `Holder.save` returned `kept`."""
+        """Release all of a transaction's locks, or only those taken since the savepoint level `kept`."""
         if self.keeper is not None:
             self.keeper.release(holder, kept)
         if holder.session is not None:
@@ -369,7 +373,7 @@ class RowLocks:
 
 
 def deadlock() -> SqlError:
-    """Return the error for the transaction whose wait would close a cycle."""
+    """Return the deadlock error (40P01), for the transaction whose wait would close a cycle of lock waits."""
     return SqlError("40P01", "deadlock detected", hint="See server log for query details.")
 
 

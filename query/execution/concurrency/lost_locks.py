@@ -1,9 +1,10 @@
-"""Reject the commit of a transaction that has lost its locks, unless certification alone makes it safe.
+"""Reject the commit of a transaction that has lost its locks, as by a leader change, unless it is safe without them.
 
-Certification detects changes to locked rows. But an application may use a lock to protect other data, and references,
-shared locks and table locks leave no trace on a row.
+The conflict check at commit detects changes to locked rows. But an application may use a lock to protect other data,
+and foreign key references, shared locks and table locks leave no trace on a row.
 
-If the node has not noticed the loss, the lock epoch in the entry reveals it (`reliance`). See docs/design/sql.md.
+If the node has not noticed the loss, the commit entry reveals it by its lock epoch, a random id that changes whenever
+locks may have been lost. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -43,9 +44,10 @@ def refuse_lapsed(transaction: Transaction, checked: Container[int]) -> None:
 
 
 def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance | None:
-    """Return the lock epoch and the locked and referenced tables for the commit entry, or None if it needs none.
+    """Describe the locks that a commit depends on, so that nodes can reject it if they were lost; None if not needed.
 
-    The transaction must take no further locks.
+    The result names the locked and referenced tables, and the lock epoch, a random id that changes whenever locks may
+    have been lost. The transaction must take no further locks.
     """
     referred: tuple[int, ...] = ()
     for each in rows:
@@ -62,9 +64,9 @@ def reliance(transaction: Transaction, rows: Sequence[ChangedRows]) -> Reliance 
 
 
 def tables_locked(transaction: Transaction) -> tuple[int, ...]:
-    """Return the tables for which the commit relies on explicit locks (`Reliance.locked`).
+    """Return the tables in which a committing transaction relies on LOCK TABLE, FOR UPDATE or similar locks.
 
-    Tables whose locks were lost are omitted: `refuse_lapsed` has found those locks unnecessary.
+    Tables whose locks were lost are omitted: an earlier check (`refuse_lapsed`) has found those locks unnecessary.
     """
     lapsed = transaction.holder.lapsed()
     said = {oid for oid in transaction.holder.tables_said if -oid not in lapsed}
@@ -72,7 +74,10 @@ def tables_locked(transaction: Transaction) -> tuple[int, ...]:
 
 
 def _keeps_to(transaction: Transaction, table: Table, *, is_whole: bool) -> bool:
-    """Return whether the transaction used only this table, and certification covers everything that it read there."""
+    """Return whether a transaction can safely commit although it has lost its locks on this table.
+
+    It must have used no other table, and the conflict check at commit must cover everything that it read.
+    """
     plans, catalog = transaction.holder.plans, transaction.catalog
     if len(plans) == PLANS_MAX or catalog is not transaction.stored or not transaction.tools.overlay.has_only_rows:
         return False

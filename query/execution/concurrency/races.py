@@ -53,7 +53,7 @@ class RaceDetector:
         """A summary of the statement's last request to the remote lock manager, once it has requested key values."""
 
     def begin(self) -> None:
-        """Record each table's last change, before the statement reads its rows."""
+        """Record the Raft index of each target table's last change, to detect writes made while the statement runs."""
         self._entries, self.layer_of_keys = self._last_entries(), None
 
     async def is_lost(self, changes: Sequence[Changed]) -> bool:
@@ -92,7 +92,9 @@ class RaceDetector:
         return True
 
     async def has_lost_keys(self, check: Callable[[], None]) -> bool:
-        """Return whether another transaction committed one of the keys before it was locked, so that `check` raises.
+        """Return whether another transaction committed one of an upsert's unique key values before it was locked.
+
+        `check` repeats the uniqueness check, and raises on a duplicate.
 
         Raises:
             SqlError: 57014 on a cancel or timeout.
@@ -109,7 +111,7 @@ class RaceDetector:
         return False
 
     def may_have_lost_keys(self) -> bool:
-        """Return whether another transaction may have committed one of the keys before it was locked.
+        """Return whether another transaction may have committed a unique key value before this statement locked it.
 
         True at most once, because random keys differ on every restart.
         """

@@ -42,7 +42,7 @@ def has_rows_of(holder: Holder, table: int) -> bool:
 
 
 def _mark(table: int, mode: str) -> tuple[int, int]:
-    """Return the key that records a table lock in a holder's lock layer, so that ROLLBACK TO releases it too."""
+    """Return the key that lists a table lock among a savepoint's row locks, so that ROLLBACK TO releases it too."""
     return -table, MODES.index(mode)
 
 
@@ -69,7 +69,7 @@ class TableLocks:
         return list(self._modes)
 
     def held_by(self, holder: Holder) -> set[tuple[int, str]]:
-        """Return a transaction's tables and modes, including those that its row locks imply."""
+        """Return a transaction's table locks as (table oid, mode) pairs, including those that its row locks imply."""
         held = {(table, mode) for table, modes in list(self._modes.get(holder, {}).items()) for mode in list(modes)}
         written = {table for layer in holder.layers for table, strength in list(layer) if table > 0 and strength > 0}
         return held | {(table, WRITING) for table in written}
@@ -80,9 +80,9 @@ class TableLocks:
         return table not in self._closing.values() and all(map(AGAINST_WRITING.isdisjoint, modes))
 
     def intend(self, holder: Holder, keys: Iterable[int]) -> None:
-        """Take intention locks on these keys, which prevent new cached insert locks on them.
+        """Take intention locks on unique keys, so that no node gets a new permission to insert without locking them.
 
-        Otherwise a long statement might be blocked by a new cached lock on every restart.
+        Otherwise a long statement might have to wait for the recall of such a permission on every restart.
         """
         for key in keys:
             self.give(holder, key, WRITING)
@@ -93,7 +93,10 @@ class TableLocks:
 
     @contextmanager
     def closing(self, holder: Holder, table: int, writers: Iterable[Holder]) -> Iterator[None]:
-        """Make new writers of the table queue behind the holder, so that it cannot starve. `writers` may continue."""
+        """Make new writers queue behind a transaction that waits for a table lock, so that it cannot starve.
+
+        `writers`, the transactions that have already written to the table, may continue.
+        """
         for writer in writers:
             self._modes.setdefault(writer, {}).setdefault(table, set()).add(WRITING)
         self._closing[holder] = table

@@ -47,12 +47,15 @@ SMALL_BYTES = 64 * 1024
 
 
 class FastPathTransaction(Transaction):
-    """A transaction with synchronous fast-path methods, which may be called after `begin_statement`."""
+    """A transaction that can also try short reads, writes and commits without yielding to the event loop.
+
+    Call `begin_statement` before these methods.
+    """
 
     __slots__ = ()
 
     def change_now(self, written: EmittedChange, inputs: Sequence[Value]) -> Outcome | None:
-        """Try to execute a write synchronously. Return None if it is slow, blocked or fails; then use `change`."""
+        """Try a write without yielding to the event loop. If it is slow, blocked or fails, undo it and return None."""
         tools, version = self.tools, self.tools.overlay.version
         if tools.locks.tables or written.firing is not None:
             return None
@@ -67,7 +70,10 @@ class FastPathTransaction(Transaction):
         return None
 
     def own_few(self, change: SmallChange, *, is_last: bool = False) -> Sequence[Own] | None:
-        """Return the uncommitted rows that a fast-path write must see, or None if it cannot use `change_few`."""
+        """Return the transaction's uncommitted rows in the tables that a small write reads.
+
+        Return None if locks, constraints or the number of these rows rule out the synchronous fast path (`change_few`).
+        """
         tools = self.tools
         if tools.locks.tables or self.locked:
             keeper = tools.locks.keeper if is_last and change.scope else None
@@ -87,7 +93,7 @@ class FastPathTransaction(Transaction):
         *,
         is_last: bool = False,
     ) -> int | BlockedRequest | None:
-        """Try a small write on the shared fast-path connection.
+        """Try a write of a few rows without yielding to the event loop, on the SQLite connection that sessions share.
 
         Args:
             is_last: The transaction commits next. If the write reads no table, its entry names the catalog version, so
@@ -197,7 +203,7 @@ class FastPathTransaction(Transaction):
         return other is not None and locks.call_when_ended(holder, other, go_on)
 
     def waits_no_more(self) -> None:
-        """Leave the wait-for graph after a cancel. The scheduled callback still runs, and must do nothing."""
+        """Stop waiting for a row lock after a cancel. The wake-up callback still runs later, and must do nothing."""
         self.holder.waits_for = None
 
     def settle(self, *, is_committed: bool) -> None:
@@ -223,7 +229,10 @@ class FastPathTransaction(Transaction):
 
     @property
     def can_move(self) -> bool:
-        """Whether the transaction can move to the worker: it changed only unsharded rows and is not inside a COPY."""
+        """Whether the transaction can move to the worker process for long statements.
+
+        It must have changed only rows of unsharded tables, and not be inside a COPY.
+        """
         if self.registration.since is not None:
             involved = involved_tables(self.catalog)
             if any(map(self.tools.overlay.has_written, involved)) or not involved.isdisjoint(self.locked.tables):
@@ -232,14 +241,14 @@ class FastPathTransaction(Transaction):
 
     @property
     def reads(self) -> dict[int, int]:
-        """The tables that must be unchanged at commit; see `lock`.
+        """The read set: the tables in which a concurrent change fails the commit, with their last change's Raft index.
 
-        The client's session records all of them, even while the worker holds the rows.
+        The client's session records all of them, even for statements that run in the worker process.
         """
         return self._reads
 
     async def hand_over(self, version: int) -> tuple[Iterable[MovedRow], Terms]:
-        """Export the rows written after `version`, and the state that another process needs to continue.
+        """Export the uncommitted rows after write number `version`, and the transaction's state, for another process.
 
         Raises:
             SqlError: 57014 if cancelled.
@@ -252,7 +261,7 @@ class FastPathTransaction(Transaction):
         return rows, Terms(overlay.extent, entries, self.has_snapshot, locked, timing.said, free, timing.packed())
 
     async def take_over(self, version: int, rows: Iterable[MovedRow], terms: Terms, newest: Catalog) -> None:
-        """Import the rows and state that `hand_over` exported in another process. Safe to retry after a failure.
+        """Continue a transaction from another process: import its uncommitted rows and state. Safe to retry.
 
         Raises:
             SqlError: 40001 if a written table has been altered since; 57014 if cancelled.

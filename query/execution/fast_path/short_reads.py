@@ -80,7 +80,7 @@ Their text arguments are short, because they arrived in one packet.
 
 @dataclass(frozen=True, slots=True)
 class ShortRead:
-    """A fast-path query, with the catalog and session settings for which its plan is valid."""
+    """A query quick enough to run on the event loop, with the catalog and settings for which its plan is valid."""
 
     written: EmittedQuery
     stored: Catalog
@@ -109,7 +109,7 @@ class ShortReads:
         self._ends = NOT_SEEN  # the running query's deadline, in CPU time
 
     def is_short(self, written: EmittedQuery) -> bool:
-        """Return whether a query qualifies for the fast path."""
+        """Return whether a query uses only SQLite instructions that are quick enough to run on the event loop."""
         known = self._known.get(written.text)
         if known is None:
             self._ends = inf  # SQLite may have to load the whole schema first
@@ -135,7 +135,7 @@ class ShortReads:
         own: Sequence[Changed] = (),
         moment: Callable[[], StatementContext] | None = None,
     ) -> Sequence[Row] | None:
-        """Run a query as a linearizable read. Return None if it needs the general path.
+        """Run a short query on the event loop as a linearizable read. Return None to fall back to normal execution.
 
         Args:
             read: A query planned for the newest known catalog. If it reads no tables, the caller must check that the
@@ -202,7 +202,8 @@ class ShortReads:
     def row_with(self, table: int, match: str, key: Sequence[Value]) -> int | None:
         """Return the id of a committed row that now satisfies the SQL condition `match`, or None.
 
-        For a sharded table only buffered rows count. They include all that changed after the transaction began.
+        For a sharded table, search only the recently changed rows that every node stores. They include all that changed
+        after the transaction began.
         """
         return self._number(f"SELECT _id FROM t{table} WHERE {match}", key)
 
@@ -235,7 +236,7 @@ class ShortReads:
         return found
 
     def _look_at(self, sqlite: apsw.Connection, stored: Catalog) -> bool:
-        """Return whether `stored` is still the database's catalog, and remember the data version if so."""
+        """Return whether the given catalog is still current. If so, note SQLite's data version to skip later checks."""
         self._ends = inf
         is_same = self._catalogs.read(sqlite) is stored
         self._looked_at = sqlite.data_version("store") if is_same else -1
@@ -265,7 +266,10 @@ class ShortReads:
 
 
 def _is_short(step: Sequence[Value]) -> bool:
-    """Return whether the fast path allows this EXPLAIN instruction. A function appears as `name(argument count)`."""
+    """Return whether a SQLite instruction, given as a row of EXPLAIN, is quick enough to run on the event loop.
+
+    A function appears in the row as `name(argument count)`.
+    """
     if step[1] in ("Function", "PureFunc"):  # `rtrim`: a parameter that is compared with a char(n)
         return step[5] == "rtrim(1)" or str(step[5]).partition("(")[0] in QUICK
     return step[1] in _SHORT

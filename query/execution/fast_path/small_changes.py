@@ -18,7 +18,7 @@ from query.prepared import Row
 
 
 class SmallChange:
-    """A write prepared for the fast path, valid for one catalog and one set of session settings."""
+    """A small INSERT, UPDATE or DELETE prepared to run on the event loop, for one catalog and one set of settings."""
 
     __slots__ = (
         "_checked",
@@ -57,7 +57,7 @@ class SmallChange:
         self._required = [2 + place for place, column in enumerate(live) if column.not_null]
 
     def rows(self, found: Sequence[Row], new_row: Callable[[], int]) -> list[ChangedRow] | None:
-        """Convert the query's output to changed rows. Return None if one violates NOT NULL or CHECK.
+        """Convert the rows that SQLite computed for a write to row changes; None if one violates NOT NULL or CHECK.
 
         Args:
             new_row: Allocates the id of an inserted row.

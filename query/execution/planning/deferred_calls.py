@@ -11,10 +11,9 @@ from query.types import BYTEA
 
 
 def with_deferred_calls(query: BoundQuery) -> tuple[BoundQuery, tuple[int, ...]] | None:
-    """Make a query return the arguments of its volatile calls in place of their results.
+    """Rewrite a query to return the arguments of volatile user-defined functions, so that they can be called later.
 
-    Returns:
-        The query and the places of those columns; None unless each volatile call is a whole column of the result.
+    Return the query and the positions of those columns, or None unless each such call is a whole column of the result.
     """
     body = query.body
     if not isinstance(body, BoundSelect) or body.distinct or body.distinct_on:

@@ -11,7 +11,9 @@ from query.execution.writing.constraints import NO_ACTION, references_to
 
 
 def read_by_rules(plan: Plan, catalog: Catalog, *, has_failed: bool) -> Iterator[int]:
-    """Yield the tables that a plan's referential actions read. Certification covers the other constraints.
+    """Yield the tables that a statement reads implicitly through foreign key actions such as CASCADE.
+
+    Other constraints do not count, because they are checked again when the commit is applied.
 
     Args:
         has_failed: The statement violated a constraint, which reveals to the client something about every table that

@@ -15,12 +15,15 @@ from query.execution.planning.plans import Plan
 
 
 def is_outdated(plan: Plan, before: Catalog, newest: Catalog, *, was_current: bool) -> bool:
-    """Return whether a query has to restart. Any DDL counts unless its catalog was current when it began."""
+    """Return whether concurrent DDL forces a query to restart.
+
+    If its catalog was current when it began, only DDL on objects that it uses counts; otherwise any DDL does.
+    """
     return is_affected(plan.privileges, before, newest) if was_current else not newest.plans_as(before)
 
 
 def is_affected(needs: Iterable[Need], before: Catalog, newest: Catalog) -> bool:
-    """Return whether the changes between two catalogs concern a statement that needs these privileges."""
+    """Return whether DDL between two catalogs affects the objects that a statement uses, given its privileges."""
     changed = [oid for oid in before.objects.keys() | newest.objects.keys() if _differs(oid, before, newest)]
     if not changed:
         return False
@@ -35,14 +38,14 @@ def is_affected(needs: Iterable[Need], before: Catalog, newest: Catalog) -> bool
 
 
 def _differs(oid: int, before: Catalog, newest: Catalog) -> bool:
-    """Ignore `setval`, which gives a sequence a new entry and the same definition."""
+    """Return whether DDL changed an object between two catalogs. A `setval` on a sequence does not count."""
     if before.entry_of(oid) == newest.entry_of(oid):
         return False
     return isinstance(found := before.find(oid), Table) or found != newest.find(oid)
 
 
 def _with_references(relations: set[int], *catalogs: Catalog) -> set[int]:
-    """Add the tables that cascades can reach, and those to which any of them refers."""
+    """Return these relations, the tables that their foreign key cascades can reach, and all that those reference."""
     tables = [found for catalog in catalogs for _, found in catalog.objects.values() if isinstance(found, Table)]
     references = {(table.oid, key.target) for table in tables for key in table.foreign_keys}
     reached = set(relations)

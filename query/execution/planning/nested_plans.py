@@ -1,4 +1,4 @@
-"""Plans of the statements that procedural code executes, and of its assignments."""
+"""Plan and cache the SQL statements and assignment casts inside user-defined functions, triggers and DO blocks."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class NestedPlans:
     def cached(
         self, text: str, variables: Variables, catalog: Catalog, place: PlanEnvironment
     ) -> tuple[Plan, list[Value]] | None:
-        """Return a plan that fits the variables as they are now, and its parameter values."""
+        """Return a cached plan that fits the PL/pgSQL variables' current types, and their values; or None."""
         if catalog is not self._catalog:
             self._catalog, self._plans = catalog, {}
         on_conflict = getattr(variables, "on_conflict", "")
@@ -71,7 +71,7 @@ class NestedPlans:
     def plan(
         self, text: str, variables: Variables, catalog: Catalog, place: PlanEnvironment
     ) -> tuple[Plan, list[Value]]:
-        """Plan a statement for which `cached` has found nothing."""
+        """Plan and cache a statement of a function or DO block. Return the plan and the values of its variables."""
         statement, binder = parse(text), VariableBinder(variables)
         if isinstance(statement, CreateTableAs):
             return Plan(_with_constants(statement, binder, catalog, place)), []
@@ -84,7 +84,7 @@ class NestedPlans:
         return plan, binder.values
 
     def cast(self, datum: Datum, type_: int, typmod: int, catalog: Catalog, place: PlanEnvironment) -> EmittedQuery:
-        """Return a query that converts its one parameter as an assignment does."""
+        """Return a query that casts its one parameter to the given type, by the rules of a PL/pgSQL assignment."""
         key = datum.type, datum.typmod, type_, typmod
         if key not in self._casts:
             casts = Coercions(place.context(catalog))

@@ -110,7 +110,7 @@ class Plan:
 
     @property
     def parts(self) -> list[Part]:
-        """The WITH queries that run separately, followed by the main statement."""
+        """The sub-statements in execution order: the WITH queries, if any modifies data, and then the main one."""
         last = self.read or self.change
         assert last is not None, "it reads or it changes"
         return [*self.steps, Part(0, last)]
@@ -154,7 +154,7 @@ class PlanEnvironment:
     settings: Settings
 
     def context(self, catalog: Catalog) -> Context:
-        """Return a binder context for a query without parameters."""
+        """Return the context for resolving the names and types of a query without parameters."""
         return Context(catalog, self.database, self.role, self.search_path, self.settings, may_fail=True)
 
 
@@ -186,7 +186,7 @@ class PreparedStatement:
         return self.relations_away if self.is_away else tuple({oid for oid, _, _ in self.plan.privileges})
 
     def become(self, plan: Plan, catalog: Catalog, place: PlanEnvironment) -> None:
-        """Replace the worker's plan with one that was made in this process."""
+        """Give a local plan to a statement that was so far prepared only in the worker process for long statements."""
         self.plan, self.catalog, self.place, self.is_away = plan, catalog, place, False
 
     @property
@@ -288,7 +288,10 @@ def make_plan(
     into: Table | None = None,
     variables: VariableBinder | None = None,
 ) -> Plan:
-    """Bind a parsed statement and translate it to SQLite. For `into` see `query.bind.changes.ChangeBinder`."""
+    """Plan a parsed statement: resolve its names and types, and translate it to SQLite.
+
+    `into` is the table's new definition, for the UPDATE that converts rows when a column's type changes.
+    """
     with naming(catalog, place.database, place.search_path):
         if not isinstance(statement, Query | Insert | Update | Delete):
             return Plan(statement)

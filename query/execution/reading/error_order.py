@@ -81,7 +81,10 @@ class ErrorOrderEmulation:
     def _instead_of(
         self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
     ) -> Iterator[Row]:
-        """Return a failed query's rows if PostgreSQL would succeed, or raise PostgreSQL's error or this one."""
+        """Recheck a query that failed in SQLite in PostgreSQL's evaluation order, and return its rows if that succeeds.
+
+        Otherwise raise the error that PostgreSQL would hit first, or the original one if that is unknown.
+        """
         if error.sqlstate.startswith(OF_A_VALUE) and self._tables:
             with _unless_refused(), self._standing_still(connection) as are_small:
                 if are_small and self._retrace(connection, catalog, inputs) and may_begin:
@@ -94,7 +97,7 @@ class ErrorOrderEmulation:
 
     @contextmanager
     def _standing_still(self, connection: Connection) -> Iterator[bool]:
-        """Yield whether all tables are small, holding a cursor open so that the block's queries share a snapshot."""
+        """Hold one snapshot for a `with` block, and yield whether the query's tables are small enough to recheck."""
         are_large = " OR ".join(f"EXISTS (SELECT 1 FROM t{oid} LIMIT 1 OFFSET {ROWS_MAX})" for oid in self._tables)
         with closing(connection.execute(f"SELECT {are_large}")) as looking:
             yield not next(looking)[0]
@@ -110,7 +113,7 @@ class ErrorOrderEmulation:
 
 @contextmanager
 def _unless_refused() -> Iterator[None]:
-    """Suppress SQLite's rejection of an internal query, as for a dropped table: it says nothing about the client's."""
+    """Suppress SQLite's rejection of a helper query, as for a dropped table: the client's query may still be valid."""
     try:
         yield
     except apsw.SQLError as error:
@@ -119,9 +122,9 @@ def _unless_refused() -> Iterator[None]:
 
 
 def _run(connection: Connection, written: EmittedQuery, inputs: Sequence[Value]) -> Iterator[Row]:
-    """Run an internal query inside `_standing_still`, which has already flushed the overlay.
+    """Run a helper query without first refreshing the temporary tables that hold the transaction's uncommitted rows.
 
-    Flushing again might drop a table, which SQLite cannot do while a cursor is open.
+    The caller has already done so. Another refresh might drop a table, which SQLite cannot do while a cursor is open.
     """
     interrupts.check()  # these statements are too short to trigger SQLite's progress handler
     connection.provide(written.functions, written.system)

@@ -121,7 +121,7 @@ class StreamingResult:
         self._count = 0
 
     async def begin(self, *, is_long: bool) -> None:
-        """Compute the first rows, saving any error for `fetch`. For `is_long` see `Runner.run`."""
+        """Compute the query's first rows, saving any error for `fetch`. With `is_long`, go straight to a thread."""
         await self._find(self._first, is_long=is_long)
         self._is_over = len(self._ready) < FIRST_ROWS
 

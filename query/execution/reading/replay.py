@@ -1,7 +1,7 @@
-"""Makes calls with a lasting effect happen once, however often their statement restarts.
+"""Make a statement's advisory lock calls take effect once, however often the statement restarts.
 
-A statement restarts when it has waited, when its plan is outdated and after a conflict. The calls of the abandoned
-attempt become spare: an equal call of the next attempt gets the same result, and has no effect of its own.
+A statement restarts when it has waited, when its plan is outdated and after a conflict. The results of the abandoned
+attempt's calls are kept: an equal call of the next attempt gets the same result, and has no effect of its own.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CALLS_MAX = 200_000
 
 
 class MustWait(Exception):
-    """Ends a job that has to wait for another session, so that it keeps neither a thread nor a snapshot meanwhile."""
+    """Aborts a statement that must wait for an advisory lock, so that it holds no thread or snapshot meanwhile."""
 
     def __init__(self, wait: Callable[[], Awaitable[None]]) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class Replay:
         self._spare: dict[Hashable, deque[bool]] = {}
 
     def restartable(self, job: Callable[P, T]) -> Callable[P, T]:
-        """Wrap a job so that each run replaces the calls of the run before."""
+        """Wrap a statement's work so that a rerun reuses the results of the previous run's advisory lock calls."""
         mark = self.position
 
         def run(*arguments: P.args, **named: P.kwargs) -> T:
@@ -49,7 +49,7 @@ class Replay:
         return run
 
     async def run(self, attempt: Callable[[], Awaitable[T]], again: Callable[[], object] | None) -> T:
-        """Repeat a job until it does not have to wait. `again` undoes what it has written."""
+        """Run a statement's work, restarting it after each wait for an advisory lock. `again` undoes its writes."""
         mark, before = self.position, self.can_restart
         while True:
             self.can_restart = True
@@ -65,25 +65,25 @@ class Replay:
                 again()
 
     def spare(self) -> dict[Hashable, deque[bool]]:
-        """Return the results of the calls that only abandoned attempts have made, oldest first."""
+        """Return the results of advisory lock calls made before a statement restart and not reused, oldest first."""
         while len(self._made) > self.position:
             call, result = self._made.pop()
             self._spare.setdefault(call, deque()).appendleft(result)
         return self._spare
 
     def take(self, call: Hashable) -> bool | None:
-        """Remove and return a spare result of this call, if there is one."""
+        """Consume the result that the same advisory lock call had before the statement restarted; None if it is new."""
         if self.position >= CALLS_MAX:
             raise SqlError("54000", f"a statement cannot call advisory lock functions more than {CALLS_MAX} times")
         results = self.spare().get(call)
         return results.popleft() if results else None
 
     def record(self, call: Hashable, *, result: bool) -> None:
-        """Count a call as part of the current attempt."""
+        """Record an advisory lock call and its result, for reuse if the statement restarts."""
         self.spare()
         self._made.append((call, result))
         self.position = len(self._made)
 
     def clear(self) -> None:
-        """Forget all calls, because the statement has ended."""
+        """Forget the recorded advisory lock calls, because their statement has ended."""
         self.position, self._made, self._spare = 0, [], {}

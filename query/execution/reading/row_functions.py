@@ -60,7 +60,7 @@ class RowFunction:
     Create = Connect
 
     def BestIndexObject(self, found: Any) -> bool:  # noqa: N802
-        """Request all arguments, in order, and reject a join order in which some are not yet available."""
+        """Make SQLite's planner pass all of the function's arguments in order; reject a join order that lacks some."""
         given = set()
         for place in range(found.nConstraint):
             argument = found.get_aConstraint_iColumn(place) - self.width

@@ -80,7 +80,10 @@ class SequenceValues:
         self._fetched: dict[int, tuple[int, float]] = {}  # size and time of the last batch
 
     def take(self, sequence: int, entry: int = 0) -> Taken:
-        """Draw the next cached value, or raise `NoValueLeft`. `entry` is the log index of the caller's definition."""
+        """Draw a sequence's next cached value, or raise `NoValueLeft`.
+
+        `entry` is the Raft index of the sequence's definition as the caller sees it; a newer one empties the cache.
+        """
         self._follow(sequence, entry)
         try:
             values = self._values[sequence]
@@ -95,7 +98,7 @@ class SequenceValues:
         return self._values.get(sequence) is not values
 
     def follow_all(self, newest: Catalog) -> None:
-        """Discard the cached values of all repositioned sequences, on behalf of a transaction with an older catalog."""
+        """Discard the cached values of sequences reset by `setval` or DDL, even if the caller's snapshot hides that."""
         if newest.version > self._followed:
             self._followed = newest.version
             for sequence in list(self._values):
@@ -107,7 +110,7 @@ class SequenceValues:
             self._entries[sequence] = entry
 
     async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
-        """Reserve values and lend them to the worker. The loan grows with the number that the statement has used."""
+        """Reserve sequence values for a statement in the worker process: the more it has used, the more it gets."""
         await self.fetch(sequence, catalog, taken)
         values, lent = self._values.get(sequence, deque()), []
         there = len(values)
@@ -118,7 +121,7 @@ class SequenceValues:
         return loan
 
     def take_back(self, loan: Loan, count: int) -> None:
-        """Take back a loan's last `count` values, unless later values may have been drawn meanwhile."""
+        """Put back the `count` sequence values that the worker process left unused, unless later ones may be in use."""
         if self._lent.get(loan.sequence) is loan:
             del self._lent[loan.sequence]
             if count and len(values := self._values.setdefault(loan.sequence, deque())) == loan.behind:
@@ -185,7 +188,7 @@ class SequenceValues:
             self._add_reserved(sequence, catalog, told)
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
-        """Reserve values unless more than `taken` are cached. `catalog` must be the latest.
+        """Reserve a sequence's values through Raft, unless more than `taken` are cached. `catalog` must be the latest.
 
         `taken` is the number of values that the statement had drawn when it ran out.
         """

@@ -27,7 +27,7 @@ class ChangedRow:
 
 
 class BufferedWrites:
-    """One table's uncommitted writes that are not yet flushed to its temporary table, in version order.
+    """A transaction's writes to one table, kept in order in a Python list until a query needs them in SQLite.
 
     Args:
         table: The definition that the transaction sees.
@@ -42,12 +42,12 @@ class BufferedWrites:
         """Whether a flush to the temporary table began and was interrupted."""
 
     def add(self, version: int, rows: Sequence[ChangedRow]) -> None:
-        """Append the rows written at this overlay version."""
+        """Buffer the rows of one write. `version` is the write's sequence number in its transaction."""
         self.writes.append((version, rows))
         self.count += len(rows)
 
     def undo(self, version: int) -> None:
-        """Discard the writes made after this overlay version."""
+        """Discard the buffered writes that follow the transaction's write number `version`."""
         while self.writes and self.writes[-1][0] > version:
             self.count -= len(self.writes.pop()[1])
 

@@ -82,7 +82,7 @@ class Overlay:
 
     @property
     def version(self) -> int:
-        """The version of the latest write, to which `undo` can later return."""
+        """The sequence number of the transaction's latest write, which a savepoint records to roll back to."""
         return self._versions
 
     def new_row(self) -> int:
@@ -113,7 +113,7 @@ class Overlay:
     # --- visibility ---------------------------------------------------------------------------------------------
 
     def follow(self, stored: Catalog) -> None:
-        """Start a statement under this committed catalog, dropping empty overlay tables that DDL has outdated."""
+        """Start a statement under this catalog, dropping empty tables for uncommitted rows that DDL has outdated."""
         if self.shards is not None:
             self.shards.end_statement()
         if stored is not self.stored:
@@ -123,11 +123,11 @@ class Overlay:
                     self._drop(oid)
 
     def shown(self, oid: int) -> OverlayView | None:
-        """Return the table as the transaction has changed it, or None if its temporary table is not in use."""
+        """Describe the view that merges a table with its uncommitted rows; None if the transaction uses none."""
         return None if oid in self._unused else self._shown.get(oid)
 
     def few_of(self, tables: frozenset[int]) -> Sequence[Changed] | None:
-        """Return the buffered changes to these tables, or None if there are more than a few or some are flushed."""
+        """Return these tables' uncommitted rows to inline in a query; None if too many, or already copied to SQLite."""
         if not self._count:
             return ()
         found = []
@@ -142,7 +142,7 @@ class Overlay:
         return found
 
     def see(self, text: str) -> None:
-        """Flush the buffered rows of the tables that a statement names, so that it sees the transaction's changes."""
+        """Copy uncommitted rows from Python to SQLite for the tables that a statement names, so that it sees them."""
         if not (self._unseen or self._unused):
             return
         for oid in tables_of(text):
@@ -154,7 +154,10 @@ class Overlay:
                     self._drop(oid)
 
     def show(self, table: Table, base: Table | None) -> None:
-        """Make the table's overlay view match the transaction's definition. `base` is the committed one."""
+        """Create or update the view that merges a table with its uncommitted rows, as after the transaction's DDL.
+
+        `base` is the table's committed definition.
+        """
         if table.oid in self._unseen:
             self._lay(table.oid)
         self._show(table, base)
@@ -202,7 +205,7 @@ class Overlay:
     def write(
         self, table: Table, base: Table | None, rows: Sequence[ChangedRow], touched: frozenset[int] | None = None
     ) -> None:
-        """Record changed rows as a new overlay version. No row may appear twice.
+        """Record changed rows as the transaction's next numbered write. No row may appear twice.
 
         Args:
             base: The committed definition; None if the table has none.
@@ -225,7 +228,7 @@ class Overlay:
             self._lay(oid)
 
     def lay_many(self) -> None:
-        """Flush the large buffers that `lays_late` has held back."""
+        """Move to SQLite large batches of uncommitted rows that were left in Python in case the commit came next."""
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
@@ -236,7 +239,7 @@ class Overlay:
         self._tables.spill([table.oid for table in used if not isinstance(table, ShardedTable)], spill)
 
     def _lay(self, oid: int) -> None:
-        """Flush a table's buffered rows to its temporary table."""
+        """Move a table's uncommitted rows from Python objects to a private SQLite table, for queries to read."""
         unseen = self._unseen[oid]
         is_first = len(unseen.writes) == 1 and (oid not in self._shown or oid in self._unused)
         self._show(unseen.table, unseen.base)
@@ -256,7 +259,7 @@ class Overlay:
         self._view(OverlayView(table, base, self._shown[table.oid].emptied or self._versions))
 
     def undo(self, version: int) -> None:
-        """Roll back the writes after this version. The caller restores older table definitions with `show`."""
+        """Roll back the transaction's writes after number `version`. The caller restores older table definitions."""
         if version == self._versions and not any(unseen.is_shown_in_part for unseen in self._unseen.values()):
             return
         for oid, unseen in list(self._unseen.items()):
@@ -270,7 +273,7 @@ class Overlay:
                     self._view(OverlayView(shown.table, shown.base))
 
     def let_go(self, oid: int) -> bool:
-        """Drop a table's overlay if it holds no changes, and return whether it was dropped."""
+        """Drop the SQLite table and view for a table's uncommitted rows if they hold no changes; return True if so."""
         if oid in self._unseen or self._shown[oid].emptied or self._sqlite.execute(f"SELECT 1 FROM x{oid}").fetchone():
             return False
         self._drop(oid)
@@ -306,7 +309,7 @@ class Overlay:
         return current_rows(self._sqlite, table)
 
     def clear(self, kept: Mapping[int, Table], version: int) -> None:
-        """Reset the overlay at the end of a transaction.
+        """Clear the session's store of uncommitted rows at the end of a transaction.
 
         Args:
             kept: The current definitions of the session's temporary tables, whose rows stay.
@@ -355,21 +358,21 @@ class Overlay:
 
     @property
     def extent(self) -> Extent:
-        """The overlay's counters and written columns, to pass to `reach` in another process."""
+        """The transaction's write and row counters and written columns, for another process that continues it."""
         touched = tuple((oid, None if columns is None else tuple(columns)) for oid, columns in self._touched.items())
         return Extent(self._versions, self._new, self._count, touched)
 
     def reach(self, extent: Extent) -> None:
-        """Adopt the counters of this transaction's overlay in the other process."""
+        """Adopt the write counters and written columns from another process that has run part of this transaction."""
         self._versions, self._new, self._count = extent.version, extent.new, extent.count
         self._touched = {oid: None if columns is None else frozenset(columns) for oid, columns in extent.touched}
 
     def note_written(self, table: int) -> None:
-        """Mark a table as written, because a statement is changing it in the other process."""
+        """Mark a table as written by this transaction, for a statement that was offloaded to the worker process."""
         self._touched.setdefault(table, frozenset())
 
     def rows_behind(self, version: int) -> Iterable[MovedRow]:
-        """Return all row versions written after `version`, including superseded ones, in write order per table.
+        """Return the uncommitted row versions after write number `version`, even superseded ones, in order per table.
 
         Rows on disk are read lazily.
         """
@@ -384,7 +387,10 @@ class Overlay:
         return every if any(self._tables.is_spilled(table.oid) for table in tables) else list(every)
 
     def write_as(self, version: int, table: Table, rows: Sequence[ChangedRow]) -> None:
-        """Replay a write from the other process under its original version. Call `reach` after the last one."""
+        """Replay a write that this transaction made in another process, under its original write number.
+
+        After the last one, call `reach` to restore the transaction's counters.
+        """
         self._versions = version - 1
         self.write(table, table, rows)
 

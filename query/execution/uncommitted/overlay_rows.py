@@ -1,4 +1,4 @@
-"""Read the rows of the overlay's tables in batches, so that a large transaction is never in memory at once."""
+"""Read a transaction's uncommitted rows from SQLite in batches, so that they are never all in memory at once."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ def _columns(table: Table) -> str:
 
 
 def _select(connection: apsw.Connection, table: Table, first: str, condition: str) -> Iterator[Row]:
-    """Yield `_n`, the `first` columns and the values, in the order of writing. No query stays open between rows."""
+    """Yield a table's uncommitted rows that match a condition, in write order. No query stays open between rows.
+
+    Each row has its position, the bookkeeping columns named in `first`, and then its values.
+    """
     rows = f"FROM x{table.oid} WHERE _n > ? AND {condition} ORDER BY _n LIMIT {BATCH_ROWS}"
     text = f"SELECT _n, {first}{_columns(table)} {rows}"
     last: Value = 0
@@ -48,7 +51,7 @@ def current_rows(connection: apsw.Connection, table: Table, *, with_new: bool = 
 
 
 def rows_after(connection: apsw.Connection, table: Table, version: int) -> Iterator[MovedRow]:
-    """Yield all row versions written after `version`, including superseded ones."""
+    """Yield a table's uncommitted row versions after the transaction's write number `version`, even superseded ones."""
     for row in _select(connection, table, "_made, _id, _stamp, _gone", f"_made > {version}"):
         made, number, stamp = row[1:4]
         assert isinstance(made, int) and isinstance(number, int) and isinstance(stamp, int), "the table is STRICT"

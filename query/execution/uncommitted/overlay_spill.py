@@ -1,4 +1,4 @@
-"""Move the overlay's tables from memory to an encrypted file when a COPY has made them large.
+"""Move the SQLite tables of uncommitted rows from memory to an encrypted file when a COPY has made them large.
 
 Statements name such a table without a schema, and SQLite looks in `main` first. A move therefore takes effect in one
 step, when the table in `main` is dropped, and a failed move leaves only an unused copy.
@@ -23,7 +23,7 @@ DELETED_ROWS = 10_000
 
 
 class SpilledTables:
-    """The tables of one overlay that are on disk."""
+    """Manages the temporary file to which a session's uncommitted rows move when they take too much memory."""
 
     def __init__(self, connection: apsw.Connection, writes: UninterruptibleWrites, spill: Spill) -> None:
         self._sqlite, self._writes = connection, writes
@@ -31,7 +31,7 @@ class SpilledTables:
         self.database = SpillDatabase(connection, spill)
 
     def has(self, oid: int) -> bool:
-        """Return whether the rows of this table are on disk."""
+        """Return whether this table's uncommitted rows have moved from memory to disk."""
         if not self.database.is_attached:
             return False
         return self._exists(SCHEMA, oid) and not self._exists("main", oid)
@@ -40,7 +40,7 @@ class SpilledTables:
         return self._sqlite.table_exists(schema, f"x{oid}")
 
     def move_if_large(self, tables: Iterable[int]) -> None:
-        """Move these tables if the overlay takes too much memory. No query may be open on the connection."""
+        """Move these tables' uncommitted rows to disk if memory use is high. No query may be open on the connection."""
         pragma = self._sqlite.pragma
         if (pragma("page_count") - pragma("freelist_count")) * pragma("page_size") > self._memory_bytes:
             for oid in tables:
@@ -61,7 +61,7 @@ class SpilledTables:
         run(f"DROP TABLE main.{name}")
 
     def delete_after(self, oid: int, version: int) -> None:
-        """Delete the rows written after `version`, in batches."""
+        """Roll back a table's uncommitted rows on disk to the transaction's write number `version`, in batches."""
         last = f"SELECT _n FROM x{oid} WHERE _made > ? ORDER BY _n DESC LIMIT {DELETED_ROWS}"
         while True:
             self._writes.run(f"DELETE FROM x{oid} WHERE _n IN ({last})", (version,))
@@ -73,7 +73,10 @@ class SpilledTables:
             self._writes.run(f"DROP TABLE IF EXISTS {SCHEMA}.x{oid}")
 
     def release(self, kept: Iterable[int]) -> list[int]:
-        """Delete the file at the end of a transaction, unless it holds a `kept` table. Return the deleted tables."""
+        """Delete the file of uncommitted rows when a transaction ends, and return the oids of the tables that it held.
+
+        The file stays if it holds one of the session's temporary tables (`kept`).
+        """
         if not self.database.is_attached or any(map(self.has, kept)):
             return []
         names = self._sqlite.execute(f"SELECT name FROM {SCHEMA}.sqlite_schema WHERE type = 'table'").fetchall()

@@ -31,7 +31,7 @@ class OverlayTables:
 
     @interrupts.held()
     def create(self, table: Table, types: Mapping[str, str]) -> None:
-        """Create the table and the indexes of its keys, if they are missing."""
+        """Create the SQLite table for a table's uncommitted rows, with indexes on its keys, unless they exist."""
         columns = "".join(f", {column} {type_}" for column, type_ in types.items())
         name = f"{self._schema(table.oid)}.x{table.oid}"
         self._writes.run(
@@ -43,13 +43,13 @@ class OverlayTables:
             self.index(table, key.oid, key.columns)
 
     def index(self, table: Table, oid: int, columns: Sequence[int]) -> None:
-        """Create the index for a key or index of the table, if it is missing."""
+        """Index a table's uncommitted rows on the columns of a key or index, unless that index exists."""
         parts = ", ".join(compared(table.columns[number - 1], f"c{number}") for number in columns)
         run = self._writes.run_sorting if self._sqlite.in_transaction else self._sqlite.execute  # it may take long
         run(f"CREATE INDEX IF NOT EXISTS {self._schema(table.oid)}.x{table.oid}_{oid} ON x{table.oid} ({parts})")
 
     def fit(self, table: Table) -> None:
-        """Adapt the temporary table to a new definition, while keeping the older rows that a rollback may restore.
+        """Adapt the SQLite table of uncommitted rows after ALTER TABLE, keeping the rows that a rollback may restore.
 
         Rolled-back columns stay. A column with values of two types becomes ANY, or SQLite would turn '007' into 7.
         """
@@ -76,7 +76,7 @@ class OverlayTables:
         self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
 
     def write(self, table: Table, version: int, rows: Sequence[ChangedRow], *, may_replace: bool) -> None:
-        """Add the rows of a version. `may_replace`: the table may have earlier versions of them."""
+        """Store the uncommitted rows of write number `version`; with `may_replace`, supersede their old versions."""
         live = [column.number for column in table.columns if not column.dropped]
         columns = ", ".join(["_id", "_stamp", "_made", "_gone", *(f"c{number}" for number in live)])
         nothing = (None,) * len(live)
@@ -94,16 +94,16 @@ class OverlayTables:
         )
 
     def reserve(self) -> None:
-        """See `SpillDatabase.reserve`."""
+        """Reserve disk space for the file of uncommitted rows, if any. Raises 53400 or 53100 if it may not grow."""
         if self._spilled is not None:
             self._spilled.database.reserve()
 
     def lowest_number(self, oid: int) -> int:
-        """Return the lowest row number in the table, or 0. New rows count downwards, so lower ones are not in it."""
+        """Return the lowest id among a table's uncommitted rows, at most 0. Lower ids belong to newer inserts."""
         return min(self._sqlite.execute(f"SELECT min(_id) FROM x{oid}").get or 0, 0)
 
     def undo(self, oid: int, version: int) -> None:
-        """Roll back the table's writes after `version`."""
+        """Roll back a table's uncommitted rows to the transaction's write number `version`."""
         if self._spilled is not None and self._spilled.has(oid):
             self._spilled.delete_after(oid, version)
         else:
@@ -114,7 +114,7 @@ class OverlayTables:
         return self._spilled is not None and self._spilled.has(oid)
 
     def spill(self, tables: Iterable[int], spill: Spill) -> None:
-        """Move these tables to disk if the overlay takes too much memory."""
+        """Move these tables' uncommitted rows to disk if the session's uncommitted rows take too much memory."""
         if self._spilled is None:
             from query.execution.uncommitted.overlay_spill import SpilledTables
 
@@ -122,5 +122,5 @@ class OverlayTables:
         self._spilled.move_if_large(tables)
 
     def release(self, kept: Iterable[int]) -> Sequence[int]:
-        """Delete the spill file unless it holds a `kept` table, and return the oids of the deleted tables."""
+        """Delete the file of uncommitted rows, unless a temporary table (`kept`) is in it; return the deleted oids."""
         return () if self._spilled is None else self._spilled.release(kept)

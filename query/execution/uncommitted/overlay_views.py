@@ -9,7 +9,10 @@ from query.store.columns import stored_type
 
 @dataclass(frozen=True, slots=True)
 class OverlayView:
-    """The state from which a table's overlay view is built: its definitions, and whether it was truncated."""
+    """Describes the SQLite view that merges a table with a transaction's uncommitted rows.
+
+    It has the table's current and committed definitions, and whether the transaction truncated it.
+    """
 
     table: Table
     base: Table | None  # the committed definition; None if the transaction created the table

@@ -33,7 +33,10 @@ class UninterruptibleWrites:
         self.run_all(statement, (values,))
 
     def run_sorting(self, statement: str) -> None:
-        """Execute a statement without interruption or spilling: hitting the spill limit would also cause a rollback."""
+        """Execute a statement that sorts, such as CREATE INDEX, without interruption and in memory.
+
+        Hitting the limit on temporary files would, like an interrupt, make SQLite roll back its whole transaction.
+        """
         with interrupts.held():
             before = self._sqlite.pragma("cache_size")
             try:
@@ -48,7 +51,7 @@ class UninterruptibleWrites:
             self._sqlite.executemany(statement, rows)
 
     def run_in_time(self, statement: str, rows: Sequence[Sequence[Value]]) -> None:
-        """Execute a statement for each row. If the job must stop, raise InterruptError and write nothing."""
+        """Execute a statement per parameter row. On a cancel or timeout, raise InterruptError and write nothing."""
         if len(rows) < ROWS_AT_ONCE:
             self.run_all(statement, rows)
             return

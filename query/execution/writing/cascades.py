@@ -49,9 +49,7 @@ PLANS_KEPT = 256
 
 @dataclass(frozen=True, slots=True)
 class ChangeBatch:
-    """A batch of changed rows of one table: their new and old values by row id (see
-    `ConstraintChecker.keys_before`).
-    """
+    """Changed rows of one table that may trigger foreign key actions, with their new and old values by row id."""
 
     table: Table
     rows: dict[int, ChangedRow]
@@ -70,12 +68,12 @@ class RemovedKey:
 
     @property
     def kind_of_action(self) -> tuple[int, bool]:
-        """The foreign key, and whether the referenced row was deleted."""
+        """Identifies the referential action to run: the foreign key's oid, and True for ON DELETE."""
         return self.referred.key.oid, self.now is None
 
 
 class CycleDetector:
-    """The updates that the actions of one statement have made, to detect an endless cycle."""
+    """Records the updates that one statement's foreign key actions have made, to detect an endless cascade."""
 
     def __init__(self) -> None:
         self._seen: set[tuple[int, int, Row, Row | None]] = set()
@@ -153,7 +151,7 @@ class Cascades:
                         yield RemovedKey(referred, was, now, action, referring)
 
     def _prefetch(self, wave: ChangeBatch, referred: IncomingForeignKey) -> None:
-        """Fetch the sharded rows that reference the batch's old keys, and any rows that now have these keys."""
+        """Prefetch from the shards the rows that a cascade looks up: those that reference or now have an old key."""
         key = referred.key
         if isinstance(wave.table, ShardedTable) or isinstance(referred.table, ShardedTable):
             rows = moved(wave.table, key.target_columns, [wave.rows[number] for number in wave.before], wave.before)
@@ -183,7 +181,7 @@ class Cascades:
             latest[row.number] = wave.rows[row.number] = row
 
     def _updated(self, written: EmittedChange, left: RemovedKey, number: int, stamp: int) -> list[ChangedRow]:
-        """Compute a referencing row's update. It keeps the stamp first read, so a concurrent change is detected."""
+        """Compute a foreign key action's update of one row, keeping the row version first read to detect conflicts."""
         self._moves.note(left, number)
         new = action_inputs(self._catalog, left)
         found = self._changing.find(written, left.referred.table, (number, *new), lambda row: None)
@@ -197,7 +195,7 @@ def action_inputs(catalog: Catalog, left: RemovedKey) -> Row:
 
 
 def planned_action(catalog: Catalog, left: RemovedKey, settings: Settings) -> EmittedChange:
-    """Return the statement that changes one referencing row. It is kept for later transactions."""
+    """Return the cached statement that applies CASCADE, SET NULL or SET DEFAULT to one referencing row."""
     return _planned(catalog, left.referred.table.oid, *left.kind_of_action, settings.within(0))
 
 

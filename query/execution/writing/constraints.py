@@ -1,8 +1,8 @@
 """Check unique and foreign key constraints within a transaction.
 
-A statement gets its violation immediately. The store checks again at commit, against concurrent changes. It cannot do
-so for temporary tables, NOT VALID foreign keys (`query.store.references`) or sharded tables, most of whose rows it
-lacks. Their deferred checks are recorded, and run here before the commit.
+A statement gets its violation immediately. The Raft state machine checks again at commit, against concurrent changes.
+It cannot do so for temporary tables, NOT VALID foreign keys (`query.store.references`) or sharded tables, most of whose
+rows it lacks. Their deferred checks are recorded, and run here before the commit.
 
 Source: PostgreSQL 15, section 5.4; `ri_triggers.c`.
 """
@@ -86,7 +86,10 @@ def is_plain(written: EmittedChange, table: Table, catalog: Catalog) -> bool:
 
 
 def scope_of(written: EmittedChange, table: Table, catalog: Catalog) -> Scope:
-    """Return the scope of the cached insert lock that would cover a statement, or () if it is not a plain INSERT."""
+    """Return the ids of the tables and keys that a plain INSERT would lock, or () for any other statement.
+
+    A node that has cached a lock on all of them can run the INSERT without contacting the leader.
+    """
     if written.kind != "insert" or written.conflict is not None:
         return ()
     referred = (_referred_key(catalog.table(key.target), key) for key in table.foreign_keys)
@@ -94,7 +97,7 @@ def scope_of(written: EmittedChange, table: Table, catalog: Catalog) -> Scope:
 
 
 def parents_of(written: EmittedChange, table: Table) -> Scope:
-    """Return the lock ids (`as_parent`) of the tables to which a write may add foreign key references."""
+    """Return the lock ids (negated oids) of the tables to which a write may add foreign key references."""
     keys = (key for key in table.foreign_keys if written.kind == "insert" or written.changed.intersection(key.columns))
     return tuple(as_parent(key.target) for key in keys)
 
@@ -150,8 +153,8 @@ class ConstraintChecker:
     def note_removal(self, table: Table, row: int) -> None:
         """Record a dummy key lock, because deleting or updating this row may free a unique key value.
 
-        While any key value is locked, inserts look for conflicting rows instead of leaving that to certification. The
-        row id serves as a value that no other transaction requests.
+        While any key value is locked, inserts look for conflicting rows and wait, instead of leaving the check to their
+        commit. The row id serves as a value that no other transaction requests.
         """
         if key := next(iter(unique_keys(table, self._catalog)), 0):
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(row)
@@ -243,7 +246,7 @@ class ConstraintChecker:
     # --- references -------------------------------------------------------------------------------------------
 
     def are_disabled(self, table: Table) -> bool:
-        """Return whether PostgreSQL would skip the table's foreign key triggers. Here the commit checks instead."""
+        """Return whether a table's foreign key triggers are disabled. Unlike in PostgreSQL, the commit still checks."""
         return self._catalog.disabled_references(table.oid) is not None or is_replica(self._connection.moment)
 
     def keys_before(self, table: Table, rows: Sequence[ChangedRow]) -> dict[int, Row]:

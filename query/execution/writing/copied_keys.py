@@ -20,8 +20,7 @@ def are_free(
     rows: Sequence[ChangedRow],
     lock: Callable[[Row], None],
 ) -> bool:
-    """Return whether the keys of all these rows are unique. If not, `ConstraintChecker.check_unique` finds the
-    duplicate.
+    """Return whether a batch of COPY rows violates no unique key. If it does, the caller finds the duplicate.
 
     Args:
         lookup: SQL that selects the rows with a key, except the one with a given row id.

@@ -44,12 +44,12 @@ class DeferredConstraints:
         return self._all, dict(self._each)
 
     def roll_back_to(self, saved: SavedTiming, version: int) -> None:
-        """Restore a savepoint's settings, and discard the checks recorded after its overlay version."""
+        """Restore a savepoint's SET CONSTRAINTS state, and discard the deferred checks recorded after it."""
         self._all, self._each = saved[0], dict(saved[1])
         self.undo(version)
 
     def undo(self, version: int) -> None:
-        """Discard the pending checks recorded after this overlay version."""
+        """Discard the deferred constraint checks recorded after the transaction's write number `version`."""
         for keys in self.put_off.values():
             while keys and next(reversed(keys.values())) > version:
                 keys.popitem()
@@ -62,7 +62,7 @@ class DeferredConstraints:
         return packed
 
     def take_over(self, packed: bytes) -> None:
-        """Restore the pending checks that `packed` serialized in another process."""
+        """Load the pending constraint checks from the process that has run this transaction so far."""
         self.put_off, self.referring = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def as_race(self, refusal: SqlError) -> SqlError:
@@ -80,7 +80,7 @@ class DeferredConstraints:
 
     @property
     def said(self) -> tuple[tuple[int, bool], ...]:
-        """The (oid, is deferred) pairs that reproduce this state when passed to `set` in order. Oid 0 means ALL."""
+        """The SET CONSTRAINTS state as (constraint oid, is deferred) pairs, to replay in order. Oid 0 means ALL."""
         return (*(() if self._all is None else [(0, self._all)]), *self._each.items())
 
     def set(self, constraints: Iterable[int] | None, *, deferred: bool) -> None:

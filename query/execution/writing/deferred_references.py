@@ -41,14 +41,14 @@ class DeferredReferences:
         return [self._tools.short_reads.numbers(text, (key.target,)) for _, key in self._keys]
 
     def refuse_redefined(self) -> None:
-        """Raise 40001 if concurrent DDL has altered one of the tables, because a row that `find` missed may exist."""
+        """Raise 40001 if concurrent DDL altered a table of a deferred foreign key: a row not found may exist."""
         stored, newest = self._transaction.stored, self._tools.short_reads.newest_catalog()
         tables = (oid for table, key in self._keys for oid in (table.oid, key.target))
         if any(newest.entry_of(oid) != stored.entry_of(oid) for oid in tables):
             raise _changed_meanwhile()
 
     def find(self) -> dict[int, set[int]]:
-        """Return the ids of the committed rows that are referenced, by table.
+        """Return the ids of the committed rows that the transaction's deferred foreign keys reference, by table.
 
         Raises:
             SqlError: 23503 if one is missing; 40001 if it exists only in the snapshot, or its table was dropped.
@@ -82,7 +82,7 @@ class DeferredReferences:
                 yield row
 
     def _has_lost_key(self, target: Table, key: ForeignKey, row: int, stamp: int, values: Row) -> bool:
-        """Return whether a row of the snapshot has other values by now, or is gone."""
+        """Return whether a referenced row has been deleted, or its key changed, since the transaction's snapshot."""
         newest = self._tools.short_reads
         if isinstance(target, ShardedTable) and newest.stamp(target.oid, row, stamp) == stamp:
             return False

@@ -1,4 +1,4 @@
-"""Apply a statement's changes to the transaction's overlay, with constraint checks and referential actions."""
+"""Add a statement's changes to the transaction's uncommitted rows, with constraint checks and referential actions."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Changed:
 
 
 def changed(written: EmittedChange, table: Table, outcome: Outcome, catalog: Catalog) -> Changed:
-    """Combine a statement's outcome with the row ids to lock. This is slow for many rows."""
+    """Bundle a statement's changed rows with the row ids and strength of the locks needed. Slow for many rows."""
     numbers = {row.number for row in outcome.rows if row.number > 0}
     return Changed(written, table, outcome, numbers, strength_of(written, table, catalog))
 
@@ -124,7 +124,7 @@ class WriteExecutor:
     def find_together(
         self, parts: Sequence[Part], inputs: Sequence[Value], returned: dict[int, Sequence[Row]]
     ) -> list[Changed]:
-        """Find the rows of all parts in one snapshot, and write none."""
+        """Compute the changes of all sub-statements of a data-modifying WITH in one snapshot, without writing them."""
         before = self._overlay.version
         found = []
         # An open query pins SQLite's snapshot.
@@ -146,7 +146,7 @@ class WriteExecutor:
         return found
 
     def _prefetch_keys(self, table: Table, proposed: Iterable[Row]) -> None:
-        """Fetch the sharded rows with which those of an INSERT may conflict."""
+        """Fetch from the shards the rows whose unique keys may conflict with the rows of an INSERT ... ON CONFLICT."""
         if isinstance(table, ShardedTable):
             rows = [ChangedRow(0, 0, values) for values in proposed]
             for columns in unique_keys(table, self._catalog).values():
@@ -169,7 +169,7 @@ class WriteExecutor:
         return found, before if written.conflict is not None and outcome.rows else None
 
     def show(self, change: Changed) -> dict[int, Row]:
-        """Write the rows to the overlay, and return their old values (`ConstraintChecker.keys_before`)."""
+        """Make changed rows visible to their transaction, and return their old values if foreign keys need them."""
         rows = change.outcome.rows
         before = self.rules.keys_before(change.table, rows) if changes_old(change.written) else {}
         self._write(change.table, rows, touched_by(change.written))

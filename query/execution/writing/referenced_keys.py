@@ -1,4 +1,4 @@
-"""Index the transaction's own rows before a new foreign key looks for them, as in a restore in one transaction."""
+"""Index a transaction's uncommitted rows to validate a new foreign key quickly, as when a dump is restored."""
 
 from __future__ import annotations
 

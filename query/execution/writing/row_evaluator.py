@@ -172,7 +172,7 @@ def check_row(written: EmittedChange, table: Table, values: Row, checks: Sequenc
 
 
 def row_in_the_way(connection: Connection, written: EmittedChange, inputs: Sequence[Value], row: Row) -> Row | None:
-    """Return the result of the first ON CONFLICT lookup that finds a row."""
+    """Look up the existing row that a proposed row of INSERT ... ON CONFLICT collides with; None if there is none."""
     conflict = written.conflict
     assert conflict is not None, "there is one to settle"
     given = _with_columns(written, inputs, row)
@@ -188,7 +188,7 @@ def affected_twice() -> SqlError:
 
 
 def _with_columns(written: EmittedChange, inputs: Sequence[Value], row: Row) -> Row:
-    """Return the statement's parameters, then the row's values in column-number order, then its row id."""
+    """Build an upsert's per-row query parameters: the statement's own, the row's values by column, and its row id."""
     columns: list[Value] = [None] * max(written.columns, default=0)
     for number, value in zip(written.columns, row[2:], strict=False):
         columns[number - 1] = value

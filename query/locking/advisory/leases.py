@@ -1,4 +1,7 @@
-"""Holds the manager's replies back until the Raft log has exactly the leases of the connected nodes."""
+"""Delays advisory lock grants until the Raft log has the requesting node's lease, and none of a disconnected node.
+
+A lease is a random id under which a node holds its advisory locks; commits under a revoked lease are rejected.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ IDS_AT_ONCE = 1000
 
 
 class Client:
-    """A node, for as long as its connection to the manager lasts.
+    """The advisory lock manager's record of one connected node, kept for as long as the connection lasts.
 
     Args:
         say: Sends it a reply.
@@ -37,7 +40,7 @@ class Client:
 
 
 class Leases:
-    """Keeps the advisory lock leases in the Raft log in step with the nodes connected to this lock manager."""
+    """Records in the Raft log which connected nodes may hold advisory locks, by giving each a revocable lease id."""
 
     def __init__(self, access: Access) -> None:
         self._access = access

@@ -17,7 +17,7 @@ OTHER_NODES = 2**30
 
 
 class Listing:
-    """Gives a session of another node the same pid in successive lists."""
+    """Builds the rows of `pg_locks`, giving each session of another node a stable synthetic pid."""
 
     def __init__(self, locks: RowLocks) -> None:
         self._locks = locks

@@ -1,8 +1,8 @@
 """The leader's table of advisory locks.
 
-It knows only which session holds which lock; the sessions count. A session is a node of the wait graph that waits for
-its current transaction, and a transaction waits for a `Request`. So a cycle through rows, tables and advisory locks is
-found when it closes.
+It knows only which session holds which lock; each session counts its own repeated acquisitions. In the wait-for graph a
+session waits for its current transaction, and a transaction for its lock request. So a deadlock through rows, tables
+and advisory locks is found as soon as it forms.
 
 Source: PostgreSQL 15, section 13.3.5, "Advisory Locks".
 """
@@ -29,7 +29,7 @@ class Owner(Holder):
 
 
 class Queue:
-    """The sessions that hold one key, and the requests that wait for it in their order."""
+    """The state of one advisory lock key: the sessions that hold it, and the queue of requests that wait for it."""
 
     __slots__ = ("held", "waiting")
 
@@ -39,7 +39,7 @@ class Queue:
 
 
 class Request(Holder):
-    """A wait for an advisory lock."""
+    """A session's pending request for an advisory lock, as a node of the wait-for graph that detects deadlocks."""
 
     def __init__(self, owner: Owner, transaction: Holder, asked: Acquire, queue: Queue) -> None:
         super().__init__()
@@ -62,7 +62,7 @@ class Request(Holder):
 
 
 class Manager:
-    """The advisory locks of the mesh, for as long as this node leads."""
+    """Grants and queues the advisory locks of the whole cluster, for as long as this node is the Raft leader."""
 
     def __init__(self, access: Access) -> None:
         self.leases = Leases(access)

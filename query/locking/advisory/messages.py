@@ -1,4 +1,4 @@
-"""Requests to the advisory lock manager, and its replies. They share the tunnel of the other locks."""
+"""Requests to the leader's advisory lock manager, and its replies. They share the connection used for row locks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ BATCH = 1000
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """An advisory lock in one mode."""
+    """Identifies an advisory lock by its database, its key and its mode, shared or exclusive."""
 
     database: int
     key: int  # a bigint, or two integers as its halves
@@ -30,7 +30,7 @@ class Lock:
 @LOCKS.message("locks.advisory.acquire")
 @dataclass(frozen=True, slots=True)
 class Acquire:
-    """Requests a lock that the session does not hold."""
+    """Asks the leader for an advisory lock that the requesting session does not hold yet."""
 
     number: int
     session: int
@@ -42,7 +42,7 @@ class Acquire:
 @LOCKS.message("locks.advisory.release")
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Releases locks, and ends a wait for one of them. It has no reply."""
+    """Asks the leader to release a session's advisory locks, or cancel its wait for one of them. It has no reply."""
 
     session: int
     locks: tuple[Lock, ...]
@@ -51,7 +51,7 @@ class Release:
 @LOCKS.message("locks.advisory.in-session")
 @dataclass(frozen=True, slots=True)
 class InSession:
-    """Links a transaction to its session in the wait graph."""
+    """Reports to the leader which session runs a transaction, so that deadlock detection covers its advisory locks."""
 
     session: int
     holder: int
@@ -60,7 +60,7 @@ class InSession:
 @LOCKS.message("locks.advisory.lease-lost")
 @dataclass(frozen=True, slots=True)
 class LeaseLost:
-    """Reports that a node found its lease revoked, and has released all locks that it held under it."""
+    """A node's report to the leader that its lease on advisory locks was revoked, and that it has released them all."""
 
     lease: int
 
@@ -83,7 +83,7 @@ class ListLocks:
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """A lock that is held or awaited: an advisory lock, a table, or else another transaction's row."""
+    """One row of `pg_locks`: a held or awaited advisory or table lock, or a wait for another transaction's row."""
 
     pid: int  # 0: look it up by `holder`
     holder: int  # a transaction of the requesting node
@@ -96,7 +96,7 @@ class Listed:
 @LOCKS.message("locks.advisory.reply")
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Answers the request of this number."""
+    """The leader's reply to a request for an advisory lock, a transaction id or the rows of `pg_locks`."""
 
     number: int
     outcome: str = GRANTED

@@ -1,4 +1,4 @@
-"""A SQL process's connection to the advisory lock manager, which it runs itself while its node leads."""
+"""Connects a node's SQL process to the advisory lock manager on the Raft leader, which may be this node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class Link:
-    """One connection to the manager. The locks that were granted through it end with it.
+    """A node's connection to the advisory lock manager. The locks granted through it are lost when it ends.
 
     Args:
         say: Sends a request.
@@ -88,7 +88,7 @@ class Link:
 
 
 class AdvisoryNode:
-    """The advisory locks of one SQL process."""
+    """Routes a node's advisory lock requests to the Raft leader, and serves all nodes' requests while it leads."""
 
     def __init__(self, locks: RowLocks, access: Access) -> None:
         self._locks, self._access = locks, access

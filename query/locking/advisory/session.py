@@ -1,6 +1,6 @@
-"""One session's advisory locks: their counts, their scopes, and the requests for them.
+"""Tracks one session's advisory locks, at session and transaction level, and requests them from the leader.
 
-SQL functions call these methods from a statement's thread, and all state changes on the event loop.
+SQL functions call these methods from a statement's thread, but all state changes happen on the event loop.
 """
 
 from __future__ import annotations
@@ -66,10 +66,10 @@ def on_the_loop(act: Callable[[], Awaitable[T]]) -> T:
 
 
 class SessionLocks:
-    """The advisory locks of one session.
+    """Acquires, counts and releases the advisory locks of one session.
 
     Args:
-        tools: The session's.
+        tools: The session's resources.
         number: Its pid.
         end: Disconnects its client.
         warn: Sends its client a notice.

@@ -1,4 +1,4 @@
-"""Values that every statement needs, derived once from a session's parameters."""
+"""The role, search path, timeouts and other values that every statement needs, parsed once from session parameters."""
 
 from __future__ import annotations
 

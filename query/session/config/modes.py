@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def change_modes(state: SessionState, modes: Modes) -> None:
-    """Set the modes of the transaction block, or else of the implicit transaction. Raises as `check_modes`."""
+    """Set the current transaction's isolation level and read-only mode. Raises 25001 if it is too late for that."""
     check_modes(state, modes)
     if state.standing is TransactionStatus.IDLE:
         state.before_alone = state.before_alone or state.parameters

@@ -24,7 +24,7 @@ FRESH_S = 2.0
 
 
 async def see(access: Access, bearings: EffectiveSettings, *, only_reads: bool, deadline: float) -> Notice | None:
-    """Wait until this node's copy is as fresh as the read level requires. Return a notice if it may be stale.
+    """Wait until this node's replica meets the session's read consistency level. Return a notice if it may be stale.
 
     Raises:
         NoQuorumError: A read barrier was needed, and no node confirmed its leadership in time.

@@ -45,7 +45,10 @@ def relied_on(planned: DdlPlan, stored: Catalog) -> Iterator[int]:
 
 
 def _beyond_the_store(planned: DdlPlan, stored: Catalog) -> Iterator[int]:
-    """Yield the tables of new keys that involve a sharded table. The store sees only its buffer."""
+    """Yield the tables to lock while DDL validates a new unique or foreign key that involves a sharded table.
+
+    The Raft state machine cannot validate such a key, because it has only a sharded table's recently changed rows.
+    """
     changes = dict(planned.changes)
 
     def is_sharded(oid: int) -> bool:
@@ -81,15 +84,16 @@ def reshaped(planned: DdlPlan, stored: Catalog) -> Iterator[int]:
 
 
 def mode_for(planned: DdlPlan, stored: Catalog, table: int) -> str:
-    """Return the DDL's lock mode for a table: ACCESS EXCLUSIVE if column types change
-    (`query.session.dispatch.described_types`).
+    """Return DDL's lock mode for a table: ACCESS EXCLUSIVE if column types change, or else SHARE ROW EXCLUSIVE.
+
+    The stronger mode also blocks clients that prepare statements (`query.session.dispatch.described_types`).
     """
     retypes = any(oid == table and is_retyped(stored.find(oid), now) for oid, now in planned.changes)
     return RETYPING if retypes else MODE
 
 
 def is_retyped(old: Object | None, now: Object | None) -> bool:
-    """Return whether one of a table's column names now has another type, or has become free for reuse."""
+    """Return whether DDL changed a column's type, or freed its name for reuse by dropping or renaming."""
     return old is not now and not _types(old) <= _types(now)
 
 

@@ -169,7 +169,10 @@ async def _vacate(state: SessionState, database: Database, *, force: bool) -> No
 
 
 async def _made_ahead(state: SessionState, statement: Definition) -> list[Index]:
-    """Start background builds of plain indexes for the statement's unique indexes on large tables, and return them."""
+    """Start building non-unique helper indexes in the background, for DDL that adds unique ones to large tables.
+
+    Return the helpers, which the DDL later takes over instead of blocking for the whole build.
+    """
     transaction = state.begun()
     _, wanted = await _planned(state, transaction, statement)
     whole = (index for index in wanted if not isinstance(transaction.catalog.find(index.table), ShardedTable))
@@ -187,7 +190,10 @@ def _has_many_rows(state: SessionState, table: int) -> bool:
 
 
 async def _define_with(state: SessionState, made: Sequence[Index], statement: Definition) -> Execution:
-    """Wait for the background indexes, then execute the DDL that takes them over. Drop them even on failure."""
+    """Wait for helper indexes built in the background, then execute the DDL that turns them into unique indexes.
+
+    The helpers are dropped afterwards, even on failure.
+    """
     gone = [(index.oid, None) for index in made]
     try:
         await state.tools.runner.wait(partial(_wait_whole, state, made))
@@ -274,7 +280,10 @@ async def _carry_out(state: SessionState, transaction: Transaction, planned: Ddl
 
 
 def _require_unwritten(transaction: Transaction, planned: DdlPlan) -> None:
-    """Refuse to change `shard_map` after writes: rows that they hide from the check are still in the old shards."""
+    """Raise 55006 if DDL changes a table's key-to-shard map (`shard_map`) after the transaction wrote to the table.
+
+    Those writes may hide rows from the new map's validation that are still in the old shards.
+    """
     for oid, _ in planned.changes:
         if isinstance(table := transaction.stored.find(oid), ShardedTable) and transaction.tools.overlay.has_written(
             oid

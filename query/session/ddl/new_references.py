@@ -1,7 +1,8 @@
-"""Foreign keys from a table that the transaction has created or retyped to a sharded table.
+"""Collect the sharded rows that foreign keys reference from a new table, or from one whose column types changed.
 
-The store checks every row of a new table, so the commit needs the images of the referenced rows. An INSERT takes them
-itself, but not for a foreign key that is added after it. A change of type with USING computes new references too.
+Every node checks all rows of a new table at commit but may lack the shards, so the commit carries copies of the
+referenced rows. An INSERT collects them itself, but not for a foreign key that is added after it. A change of type with
+USING computes new references too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 async def keep_referenced_rows(transaction: Transaction, planned: DdlPlan) -> None:
-    """Record images of the sharded rows that new foreign keys reference, after the DDL has validated them."""
+    """Save copies of the sharded rows that newly validated foreign keys reference, for every node's check at commit."""
     for table, key in _new_keys(transaction, planned):
         await transaction.tools.runner.run(partial(_keep, transaction, table, key))
 

@@ -1,6 +1,6 @@
-"""Refuse DDL early if it would rewrite more rows of a sharded table than the write buffer holds.
+"""Refuse DDL early if it would rewrite more of a sharded table than one transaction may change.
 
-The store refuses such a commit in any case, but only after all rows were computed and staged under the table lock.
+Such a commit is rejected in any case, but only after all rows were computed and replicated under the table lock.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ CHANGE_NOTHING = (
 
 
 def new_host(session: Callable[[], SqlSession | None]) -> RoutineHost:
-    """Make the host of a session's user-defined code, whose modules are imported on first use."""
+    """Create the object that runs a session's user-defined functions, triggers and DO blocks, importing it lazily."""
     from query.session.procedural.routine_host import RoutineHost
 
     found = session()
@@ -49,12 +49,15 @@ def new_host(session: Callable[[], SqlSession | None]) -> RoutineHost:
 
 
 def host_of(state: SessionState) -> RoutineHost:
-    """Return the session's host of user-defined code, creating it on first use."""
+    """Return the object that runs the session's user-defined functions, triggers and DO blocks; created lazily."""
     return cast("RoutineHost", state.connection.host())
 
 
 def needs_rows(statement: Statement | None) -> bool:
-    """Return whether a command needs the transaction's rows back from the worker. Inner statements fetch their own."""
+    """Return whether a utility command must first fetch the transaction's uncommitted rows from the worker process.
+
+    Commands such as EXPLAIN leave that to the statement that they wrap.
+    """
     if isinstance(statement, commands.Execute):
         return statement.into is not None
     others = commands.Speaking | commands.Explain | commands.Show | commands.Reset | commands.Maintain | None

@@ -57,7 +57,7 @@ async def made_sure(session: SqlSession, prepared: Prepared) -> Prepared:
 async def wait_for_types(state: SessionState, relations: Iterable[int]) -> None:
     """Wait until no transaction is changing these relations' column types, then load the latest catalog.
 
-    No lock is kept. Raises as `take_table`.
+    No lock is kept, but the wait can fail like any wait for a table lock.
     """
     locks, own = state.tools.locks, state.transaction
     if locks.tables:

@@ -48,7 +48,7 @@ def _short_read(state: SessionState, written: EmittedQuery, stored: Catalog) -> 
 
 
 def _small_change(state: SessionState, prepared: PreparedStatement, change: EmittedChange) -> SmallChange | None:
-    """Return a write's fast-path form, or None if it has none. Privileges are checked once per plan."""
+    """Prepare a write to run without yielding to the event loop; None if it cannot. Checks privileges once per plan."""
     if prepared.small_for is not prepared.plan:
         catalog, place = prepared.catalog, prepared.place
         require_all(catalog, place.role, prepared.plan.privileges)
@@ -59,7 +59,7 @@ def _small_change(state: SessionState, prepared: PreparedStatement, change: Emit
 
 
 def rows_now(state: SessionState, prepared: PreparedStatement, parameters: Sequence[Value]) -> Sequence[Row] | None:
-    """Try a query on the fast path. Return its rows, or None if it needs the general path."""
+    """Try a query without yielding to the event loop. Return its rows, or None to fall back to normal execution."""
     short, transaction = prepared.short, state.transaction
     if short is None or state.bearings.read_level != STRONG or state.tools.temporary:
         return None
@@ -79,9 +79,9 @@ def rows_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
 
 
 def done_now(state: SessionState, prepared: PreparedStatement, parameters: Sequence[Value], tell: Tell) -> str | None:
-    """Try a write, BEGIN or COMMIT on the fast path.
+    """Try a write, BEGIN or COMMIT without yielding to the event loop.
 
-    Return its command tag, "" if `tell` will be called with the result, or None if it needs the general path.
+    Return its command tag, "" if the callback `tell` will get the result, or None to fall back to normal execution.
     """
     plan = prepared.plan
     if plan.change is None:
@@ -117,7 +117,10 @@ def done_now(state: SessionState, prepared: PreparedStatement, parameters: Seque
 def _alone_now(
     state: SessionState, prepared: PreparedStatement, change: EmittedChange, parameters: tuple[Value, ...], tell: Tell
 ) -> str | None:
-    """Try an autocommit write on the fast path. The result is that of `done_now`."""
+    """Try an autocommit write without yielding to the event loop.
+
+    Return its command tag, "" if the callback `tell` will get the result, or None to fall back to normal execution.
+    """
     catalog, bearings = prepared.catalog, state.bearings
     is_reading = state.reading is not None and not state.reading.is_over
     if state.transaction is not None or is_reading or catalog is not state.shared.catalogs.newest:
@@ -155,7 +158,10 @@ def _when_free(
     again: Callable[[], str | None],
     tell: Tell,
 ) -> str | None:
-    """Schedule a statement to restart when its rows are unlocked. Return "" if so, or None for the general path."""
+    """Schedule a blocked write to restart when its rows are unlocked.
+
+    Return "" if it is scheduled, or None to fall back to normal, asynchronous execution.
+    """
     if min(state.bearings.limit_s, state.bearings.lock_limit_s) < inf:
         return None  # only the general path enforces timeouts
 
@@ -201,7 +207,10 @@ def forget(state: SessionState) -> None:
 
 
 def _ended_now(state: SessionState, prepared: PreparedStatement, statement: Statement | None, tell: Tell) -> str | None:
-    """Try BEGIN or COMMIT on the fast path. The result is that of `done_now`."""
+    """Try BEGIN or COMMIT without yielding to the event loop.
+
+    Return its command tag, "" if the callback `tell` will get the result, or None to fall back to normal execution.
+    """
     bearings, reading, transaction = state.bearings, state.reading, state.transaction
     if bearings.quiet_s != bearings.open_quiet_s or (reading is not None and not reading.is_over):
         return None  # the idle timeout would change, or a query is still open
@@ -233,11 +242,14 @@ def _committed_soon(
     is_alone: bool,
     is_newest: bool = True,
 ) -> str | None:
-    """Commit on the fast path. Return `tag` if nothing changed, "" if `tell` will be called, None if not possible.
+    """Try to propose a commit to Raft without yielding to the event loop.
+
+    Return the command tag if nothing changed, "" if the callback `tell` will get the result, or None to fall back to
+    normal execution.
 
     Args:
         is_alone: The statement is the whole transaction, so it can be retried.
-        is_newest: See `FastPathTransaction.commit_soon`.
+        is_newest: The catalog is known to be current.
     """
     agreed = partial(_agreed, state, transaction, tag, tell, is_alone)
     is_proposed = transaction.commit_soon(agreed, is_newest=is_newest)
@@ -262,7 +274,7 @@ def _agreed(
     is_alone: bool,
     told: str | FreecloudError,
 ) -> None:
-    """End a fast-path transaction when its commit is applied or has failed, and report the result to `tell`."""
+    """End a transaction once its proposed commit is applied or has failed, and pass the result to the callback."""
     if state.committing is not transaction:
         return  # the client has gone
     state.committing, state.is_active = None, False

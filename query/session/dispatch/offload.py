@@ -37,7 +37,10 @@ statements are faster in the SQL process.
 
 
 def _has_nothing(state: SessionState) -> bool:
-    """Return whether a worker exists and the session has no private state, such as temporary tables, that it lacks."""
+    """Return whether a session may offload long statements to the worker process.
+
+    There must be a worker, and the session must have no private state, such as temporary tables, that the worker lacks.
+    """
     has_own = state.tools.temporary or state.random.is_set or state.is_nested or state.advisory
     return state.shared.worker is not None and not has_own
 
@@ -48,7 +51,10 @@ def _reads_as_others(state: SessionState) -> bool:
 
 
 def _may_go_within(state: SessionState, plan: Plan | None = None, *, only_reads: bool) -> bool:
-    """Return whether the worker can execute a statement of the open transaction. Without a plan, assume any reads."""
+    """Return whether a statement of the open transaction can run in the worker process for long statements.
+
+    Without a plan, assume that it may read any table.
+    """
     transaction = state.transaction
     if (
         not _has_nothing(state)
@@ -66,7 +72,7 @@ def _may_go_within(state: SessionState, plan: Plan | None = None, *, only_reads:
 
 
 def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) -> bool:
-    """Return whether the worker can execute a statement that was planned in this process.
+    """Return whether a locally planned statement can be offloaded to the worker process for long statements.
 
     Args:
         is_alone: The statement is the whole transaction.
@@ -80,7 +86,7 @@ def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) 
 async def execute_text(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, is_alone: bool
 ) -> Execution | None:
-    """Execute a statement in the worker that prepared it. If that is not possible, plan it locally and return None."""
+    """Execute a very long statement in the worker process, which prepared it; or plan it locally and return None."""
     if not is_alone:
         state.own_transaction().has_begun = True
         state.own_transaction().holder.note(prepared.plan)
@@ -97,7 +103,7 @@ async def execute_text(
 
 
 def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = False) -> Asker:
-    """Return the session state that the worker needs to execute a statement: user, database and parameters."""
+    """Return the session's user, database and parameters, to send with a statement offloaded to the worker process."""
     texts = (state.parameters.at_start, state.parameters.session, state.parameters.local)
     at_start, session, local = (tuple(each.items()) for each in texts)
     began_us = 0 if state.transaction is None else state.began_us
@@ -108,13 +114,16 @@ def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = 
 
 
 def _is_for_the_worker(state: SessionState, text: str) -> bool:
-    """Return whether the worker is likely to execute this text too. Otherwise it would be planned twice."""
+    """Return whether to prepare a long SQL text in the worker process, because it will probably also run there.
+
+    A statement that is prepared there but runs locally is planned twice.
+    """
     beginning = text[:100].lstrip().lower()
     return beginning.startswith(QUERIES) and (state.transaction is None or _may_go_within(state, only_reads=True))
 
 
 async def understood(state: SessionState, text: str, types: Sequence[int]) -> PreparedStatement | None:
-    """Prepare a long statement in the worker. Return None if it must be prepared locally."""
+    """Prepare a very long SQL text in the separate worker process. Return None if it must be prepared locally."""
     if len(text) <= PLAN_TEXT_MAX or not _has_nothing(state) or not _is_for_the_worker(state, text):
         return None
     catalog = state.catalog  # read first, so that DDL committed while the worker answers counts as a change
@@ -139,7 +148,7 @@ def _begin_away(state: SessionState, block: FastPathTransaction | None = None) -
 async def executed(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, has_looked: bool
 ) -> Execution | None:
-    """Execute a statement in the worker. Return None if it must run locally."""
+    """Execute a statement in the worker process for long statements. Return None if it must run locally."""
     only_reads = prepared.reads_away if prepared.is_away else prepared.plan.only_reads
     is_apart = state.transaction is None or (only_reads and _reads_as_others(state))
     if (statement := _begin_away(state) if is_apart else await _begin_within(state, prepared)) is None:
@@ -166,7 +175,7 @@ async def executed(
 
 
 async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn | None:
-    """Start a COPY FROM in the worker. Return None if it must run locally.
+    """Start a COPY FROM in the worker process for long statements. Return None if it must run locally.
 
     Args:
         insert: The INSERT for one row.
@@ -190,9 +199,9 @@ async def copied(state: SessionState, here: CopyIn, insert: Prepared) -> CopyIn 
 
 
 async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Statement | None:
-    """Start a worker statement in the open transaction, first moving the transaction there if necessary.
+    """Start a statement of the open transaction in the worker process for long statements.
 
-    Return None if it cannot move; it then stays local for good.
+    The transaction's uncommitted rows move there first. Return None if they cannot; it then stays local for good.
     """
     transaction = state.transaction
     assert isinstance(transaction, FastPathTransaction), "sessions have no others"
@@ -215,19 +224,22 @@ async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Sta
 
 
 async def mind_catalog(state: SessionState) -> None:
-    """Fetch the transaction's rows from the worker if DDL has altered a written table, which detects any conflict."""
+    """Fetch a transaction's uncommitted rows from the worker process if concurrent DDL altered a table that it wrote.
+
+    Loading the rows raises 40001 if they conflict with the DDL.
+    """
     newest, known = state.stored_catalog(), state.own_transaction().stored
     if any(newest.entry_of(oid) != known.entry_of(oid) for oid, _ in state.tools.overlay.extent.touched):
         await fetch_held(state)
 
 
 async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value]) -> Execution | None:
-    """Route a statement while the worker holds the transaction's rows.
+    """Choose where a statement runs while the worker process for long statements stores the uncommitted rows.
 
     Return the worker's result, or None to run it locally; any rows that it needs have then been fetched.
 
     Raises:
-        OldPlan: The catalog has changed since the statement was planned.
+        StalePlan: The catalog has changed since the statement was planned.
     """
     plan, overlay, transaction = prepared.plan, state.tools.overlay, state.own_transaction()
     if overlay.extent.count > FETCHED_ROWS:
@@ -245,7 +257,10 @@ async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: 
 
 
 async def fetch_held(state: SessionState) -> None:
-    """Move the transaction's rows back from the worker, for a local statement. Raises as `HeldRows.fetch`."""
+    """Move a transaction's uncommitted rows back from the worker process, so that a statement can run locally.
+
+    If this fails (see `HeldRows.fetch`), the worker keeps the rows.
+    """
     assert state.held is not None, "there is something"
     if state.held.is_ahead:
         await state.held.fetch(_as_asker(state, state.held), state.stored_catalog)
@@ -255,7 +270,10 @@ async def fetch_held(state: SessionState) -> None:
 
 
 async def commit_held(state: SessionState) -> None:
-    """Commit a transaction whose rows the worker holds. Raises as `HeldRows.commit`."""
+    """Commit a transaction whose uncommitted rows are stored in the worker process for long statements.
+
+    Raises the same errors as a local commit.
+    """
     assert state.held is not None, "there is something"
     try:
         await state.held.commit(_as_asker(state, state.held))
@@ -264,7 +282,10 @@ async def commit_held(state: SessionState) -> None:
 
 
 def go_back(state: SessionState, version: int) -> None:
-    """Roll the worker's rows back to a savepoint, and release the worker if it then has no newer rows."""
+    """Apply ROLLBACK TO to the uncommitted rows stored in the worker process for long statements.
+
+    If the session itself has all remaining rows, the worker's copy is discarded.
+    """
     if state.held is not None:
         state.held.go_back(version)
         if not state.held.is_ahead:
@@ -272,7 +293,7 @@ def go_back(state: SessionState, version: int) -> None:
 
 
 def drop_held(state: SessionState) -> None:
-    """Discard any transaction state that the worker holds for this session."""
+    """Discard any uncommitted rows that the worker process for long statements stores for this session."""
     if state.held is not None:
         state.held.close()
         state.held = None

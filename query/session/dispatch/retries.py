@@ -26,7 +26,7 @@ async def execute_within(
     *,
     is_alone: bool,
 ) -> Execution:
-    """Execute a statement of a transaction, and again after a conflict that the client cannot have noticed."""
+    """Execute a statement, retrying if DDL invalidates its plan or, in autocommit, after a serialization failure."""
     state = session.state
     state.has_own |= not prepared.plan.only_reads
     mark = state.tools.runner.replay.position

@@ -35,7 +35,10 @@ MOVE_IT = "Call the function as a whole column of a SELECT, or in a loop of a DO
 
 
 class NeedsSession(Exception):
-    """A function called inside SQLite has to write or wait, so the session must run it. The call has had no effect."""
+    """Raised when a user-defined function must write or wait, which it cannot do inside a SQLite callback.
+
+    The call has had no effect, and the session repeats it outside SQLite.
+    """
 
     def __init__(self, shape: Value = None, arguments: Sequence[Value] = ()) -> None:
         super().__init__()
@@ -88,13 +91,13 @@ class CallingStatement:
         return self._plan.read is not None and " FROM " not in self._plan.read.text
 
     def restart(self) -> None:
-        """Forget the calls and notices of the current attempt."""
+        """Reset the statement's function call tracking and discard its notices, before the statement runs again."""
         self.journal.restart()
         self._called.clear()
         del self._state.notices[self._notices :]
 
     def hidden_from(self, shape: Value) -> ForbiddenReads | None:
-        """Record a function call, and return the tables that the function must not read."""
+        """Record a user-defined function call; return the tables where it would see other data than in PostgreSQL."""
         if not decode_shape(shape).is_volatile:
             what = "calling a STABLE function on a table that another function in the statement has changed"
             return ForbiddenReads(self._written, None, what) if self._written else None
@@ -106,7 +109,7 @@ class CallingStatement:
         return ForbiddenReads(frozenset((change.table,)), change.changed if change.kind == "update" else None, what)
 
     async def result(self, limit: int | None = None) -> Result:
-        """Execute the statement to its end."""
+        """Execute the statement and return its result, restarting it when a called function must write or wait."""
         transaction, overlay = self._state.own_transaction(), self._state.tools.overlay
         replay = self._state.tools.runner.replay
         is_deferred, old_plans, kept_calls = False, 0, replay.position

@@ -51,7 +51,7 @@ def can_run_inline(plan: Plan) -> bool:
 
 
 def refuse_misplaced(plan: Plan, text: str, *, may_write: bool) -> None:
-    """Raise if procedural code must not execute this statement."""
+    """Raise 0A000 for a statement that a function or DO block may not run, like COMMIT or a STABLE function's write."""
     statement = plan.statement
     if plan.only_reads or statement is None:
         return
@@ -121,7 +121,7 @@ async def _calling(host: RoutineHost, text: str, planning: Planning, limit: int 
 
 
 async def _once(host: RoutineHost, text: str, limit: int | None, plan: Plan, inputs: Sequence[Value]) -> Result:
-    """Execute a plan; raise OldPlan if the catalog has changed since it was made."""
+    """Execute, once, a statement that calls or is part of a function. Raises `StalePlan` after concurrent DDL."""
     state = host.state
     if plan.read is not None and _is_expression(plan):
         rows = await state.tools.runner.run(partial(host.read, plan.read, inputs, limit))
@@ -152,7 +152,7 @@ async def _begin(session: SqlSession, prepared: PreparedStatement, inputs: Seque
 
 
 def _is_expression(plan: Plan) -> bool:
-    """Return whether a query reads no relation, and can neither wait nor begin again."""
+    """Return whether a query is a plain expression: it reads no relation, and calls nothing that can wait."""
     read = plan.read
     if read is None or plan.privileges or read.system or not can_run_inline(plan):
         return False

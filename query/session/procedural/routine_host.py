@@ -1,4 +1,4 @@
-"""A session as the host of procedural code; see `query.routines.host`."""
+"""Lets user-defined functions, triggers and DO blocks run SQL in their session; implements `query.routines.host`."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ class RoutineHost:
 
     @contextmanager
     def _nested(self) -> Iterator[None]:
-        """Set aside what belongs to the surrounding statement. The nested one runs as in a transaction block."""
+        """Save and restore the calling statement's state around a function's SQL, run as if in a transaction block."""
         state, transaction = self.state, self.state.own_transaction()
         with self.statement(), state.connection.other_moment(partial(state.moment, state.statement_us)):
             before = self.current, state.standing, state.is_nested, transaction.taken, transaction.returned
@@ -277,7 +277,7 @@ class RoutineHost:
     # --- calls from a running statement -----------------------------------------------------------------------
 
     def restart(self) -> None:
-        """Note that the running statement begins again."""
+        """Reset the tracking of function calls and notices, because the statement that made them restarts."""
         if self.current is not None:
             self.current.restart()
 

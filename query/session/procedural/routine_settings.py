@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def note_settings(state: SessionState) -> None:
-    """Make sure that the current settings come back if the statement fails."""
+    """Save the session's parameters outside a transaction block, so that they are restored if the statement fails."""
     if state.standing is TransactionStatus.IDLE and state.before_alone is None:
         state.before_alone = state.parameters
 
@@ -51,7 +51,7 @@ def settings_of(state: SessionState, function: Function) -> Iterator[None]:
 
 
 def _restored(now: Parameters, before: Parameters, keys: set[str]) -> Parameters:
-    """Take back the function's own settings, and keep whatever else its body has set."""
+    """Return the session parameters after a function call: its SET clauses undone, and other changes kept."""
     local = {key: text for key, text in now.local.items() if key not in keys}
     local |= {key: text for key, text in before.local.items() if key in keys}
     return now.like(now.at_start, now.session, local)

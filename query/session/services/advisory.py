@@ -79,7 +79,7 @@ def all_locks(state: SessionState) -> Sequence[Listed]:
 
 
 def fence(state: SessionState) -> None:
-    """Make the commit that follows depend on the session's advisory locks. Raises 57P01 if they are lost."""
+    """Make the next commit fail if the session loses its advisory locks first. Raises 57P01 if it already has."""
     if state.advisory:
         assert isinstance(state.transaction, FastPathTransaction), "sessions have no others"
         state.transaction.reads.update(state.advisory.fence())

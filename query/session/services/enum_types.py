@@ -86,7 +86,7 @@ def _newest_catalog(state: SessionState) -> Catalog:
 
 
 def _catalog_of(state: SessionState) -> Catalog:
-    """Return `state.catalog` without asking SQLite whether there is a newer one: each statement has done so."""
+    """Return the catalog that the session sees, without checking for a newer one: each statement has done so."""
     if state.transaction is not None:
         return state.transaction.catalog
     return state.tools.temporary.over(state.known_catalog())

@@ -89,7 +89,7 @@ async def explain(session: SqlSession, statement: commands.Explain, given: Argum
 async def _sharded_steps(
     state: SessionState, transaction: Transaction, plan: Plan, values: Sequence[Value]
 ) -> list[Step]:
-    """Return SQLite's steps, followed by one for each use of a sharded table."""
+    """Return EXPLAIN's plan nodes for a statement on sharded tables: SQLite's, then one per access to such a table."""
     from query.shards.pushdown.explaining import Explainer
 
     def job() -> list[Step]:

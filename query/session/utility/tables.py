@@ -32,7 +32,7 @@ OTHERS_MAY_WRITE = ("access share", "row share", "row exclusive")
 
 
 def _draft(state: SessionState, transaction: Transaction) -> Draft:
-    """Return a draft of the transaction's catalog, used only to resolve names."""
+    """Return a scratch copy of the transaction's catalog, used only to resolve table and constraint names."""
     return Draft(transaction.catalog, context_of(state, state.place(transaction.catalog)))
 
 
@@ -68,7 +68,7 @@ def _constraint(draft: Draft, name: commands.Names) -> int:
 async def _look_at(
     state: SessionState, draft: Draft, transaction: Transaction, changed: Table, wanted: set[int]
 ) -> None:
-    """Raise if a constraint deferred so far is violated: one on the changed table, or a foreign key to it."""
+    """Check the deferred constraints on or referencing a changed table, for SET CONSTRAINTS ... IMMEDIATE."""
     for table in (found for found in draft.catalog.everything(draft.context.database) if isinstance(found, Table)):
         waiting: list[Key | ForeignKey] = [*table.keys, *table.foreign_keys]
         for constraint in waiting:
@@ -81,7 +81,9 @@ async def _look_at(
 
 
 async def lock(state: SessionState, statement: commands.Lock) -> Execution:
-    """Execute LOCK TABLE. If the lock is lost and the table changes, the commit gets 40001
+    """Execute LOCK TABLE.
+
+    If the lock is lost, as by a leader change, and the table changes, the commit gets 40001
     (`query.execution.concurrency.lost_locks`).
     """
     if state.standing is TransactionStatus.IDLE:

@@ -50,7 +50,10 @@ class Data:
 @EXEC_SESSION.message("exec.ack")
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """Lets the other side send this much more. The first input on a pipe is acknowledged once the command read it."""
+    """A flow-control message of an `apps exec` session, which lets the peer send `size_bytes` more bytes.
+
+    If stdin is a pipe, the first input is acknowledged only after the command has read it.
+    """
 
     size_bytes: int
 
@@ -79,7 +82,10 @@ Message = Start | Started | Data | Ack | Resize | Exit | Failed
 
 
 class ExecChannel:
-    """Sends and receives length-prefixed messages over a tunnel. Any task may send; only one task may receive."""
+    """Carries the length-prefixed messages of an `apps exec` session over a byte stream between two nodes.
+
+    Any task may send; only one task may receive.
+    """
 
     def __init__(self, tunnel: Tunnel) -> None:
         self._tunnel = tunnel

@@ -89,7 +89,7 @@ def _resize(streams: CommandStreams, rows: int, columns: int) -> None:
 
 
 class _Session:
-    """A command that has started, and the flow control of its streams."""
+    """Relays the stdin, stdout and stderr of a running `apps exec` command, with flow control."""
 
     def __init__(self, channel: ExecChannel, streams: CommandStreams, run: Run, replica: Replica) -> None:
         self._channel = channel

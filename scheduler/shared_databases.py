@@ -1,4 +1,7 @@
-"""The rules of `database: OTHER_APP`: the other app must own a database, and must outlive the apps that use it."""
+"""Checks for apps that share another app's SQL database, through `database: OTHER_APP` in their manifest.
+
+The other app must own a database, and must outlive the apps that use it.
+"""
 
 from __future__ import annotations
 

@@ -52,7 +52,7 @@ def printable_error(error: FreecloudError) -> FreecloudError:
 
 
 class LogCheck:
-    """Checks one untrusted node's answer to one request for logs."""
+    """Validates the app logs that an untrusted node returns for one request: their size, replica ids and lines."""
 
     def __init__(self, node_id: NodeId, request: LogsRequest) -> None:
         self._node_id = node_id

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class Ledger(Protocol):
-    """The part of `consensus.ledger.ledger.Ledger` that the runner uses."""
+    """The interface through which a node's replica runner reads, watches and changes the Raft cluster state."""
 
     @property
     def state(self) -> LedgerState: ...

@@ -43,7 +43,7 @@ _RUNTIMES = frozenset(("node", "npm", "npx", "yarn", "pnpm", "java", "ruby", "ph
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """Why a start or a run failed."""
+    """The diagnosed reason why an app failed to start or keep running, and whether a retry would fail too."""
 
     text: str
     certain: bool = False  # another attempt would fail in the same way

@@ -1,4 +1,7 @@
-"""Collects what `diagnosis` needs to know about a run. Blocking: everything here runs in a worker thread."""
+"""Gathers an app's last log lines, listening ports and CPU time, to diagnose why it fails.
+
+Every function blocks, and runs in a worker thread.
+"""
 
 from __future__ import annotations
 

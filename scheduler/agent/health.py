@@ -18,7 +18,7 @@ GOOD_STATUSES = range(200, 400)
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A failed check."""
+    """The result of a failed health check of an app: a message, and the HTTP status if it responded."""
 
     text: str
     status: int = 0  # of the response, if there was one
@@ -26,16 +26,16 @@ class Failure:
 
 
 class HealthProbe:
-    """Checks one run.
+    """Checks the health of one app process, with an HTTP request or a TCP connection.
 
     A request has the headers that the ingress sends for a visitor. Some apps serve their health path to local clients
-    only, so until one of the two has passed, a failed request is repeated as a plain request to 127.0.0.1.
+    only, so until a check has passed, a failed request is repeated as a plain request to 127.0.0.1.
 
     Args:
-        port: On 127.0.0.1.
+        port: The app's port on 127.0.0.1.
         path: Target of a GET; "" means that a connection is enough.
         host: The name by which visitors reach the app.
-        timeout_s: For each request.
+        timeout_s: The time limit of each request.
     """
 
     def __init__(self, port: int, path: str, host: str, timeout_s: float) -> None:

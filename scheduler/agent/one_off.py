@@ -1,9 +1,10 @@
-"""One run of a release command or cron job on this node.
+"""Executes a cron job or a release command (a command that runs once per deploy) on this node.
 
-    prepare the release → claim the run in the ledger → record it on disk → start → supervise → report the result
+    prepare the release → claim the run through Raft → record it on disk → start → supervise → report the result
 
-The ledger accepts one claim, so the command starts at most once. The record lets a restarted daemon adopt the command
-or read its exit status; a claimed run without a record is reported as lost. Cancellation does not stop the command.
+The cluster state accepts one claim, so the command starts at most once. The record lets a restarted daemon adopt the
+command or read its exit status; a claimed run without a record is reported as lost. Cancellation does not stop the
+command.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ RECORD_NAME = "started.bin"
 @RECORDS.message("runner.one-off")
 @dataclass(frozen=True, slots=True)
 class Started:
-    """Written to the run's folder just before its command starts."""
+    """The on-disk record that lets a restarted daemon find a running cron job or release command.
+
+    It is written just before the command starts.
+    """
 
     run: RunRecord
     token: str  # of the claim; it also names the process for the runtime

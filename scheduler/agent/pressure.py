@@ -33,7 +33,7 @@ MEASURE_EVERY_S = 5.0
 
 @dataclass(slots=True)
 class Stepper:
-    """Rounds a series of readings down to steps, with hysteresis. It does no I/O."""
+    """Rounds a replica's CPU or memory percentages down to a few fixed levels, with hysteresis. No I/O."""
 
     steps: tuple[int, ...]
     margin: float

@@ -47,7 +47,10 @@ class RunnerFolders:
 
 @dataclass(frozen=True, slots=True)
 class Built:
-    """The result of an install and a build. Directories are relative to the source."""
+    """Describes a finished build of an app: its Python environment, search paths and added size.
+
+    Directories are relative to the app's source folder.
+    """
 
     app: str
     key: str
@@ -61,7 +64,7 @@ class Built:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaFolder:
-    """The folder of one replica."""
+    """The paths inside one app replica's folder on this node, such as its working and temporary directories."""
 
     path: Path
 

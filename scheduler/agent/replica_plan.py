@@ -1,4 +1,4 @@
-"""Builds the `ReplicaPlan` that a node runs from an assignment, its release and its manifest. No I/O."""
+"""Collects the settings for running one app replica (command, limits, health check) from its manifest. No I/O."""
 
 from __future__ import annotations
 

@@ -92,7 +92,7 @@ def problem_of(report: ReplicaReport) -> str:
 
 
 class IdleTimer:
-    """Measures how long a run has been idle while it showed the same problem."""
+    """Detects a stuck app start, by timing how long the app shows the same problem while using almost no CPU."""
 
     def __init__(self) -> None:
         self._problem = ""

@@ -14,7 +14,7 @@ from scheduler.runtimes.usage import read_usage
 
 @dataclass(frozen=True, slots=True)
 class ReplicaUsage:
-    """One reading of a running replica."""
+    """One measurement of the CPU and memory use of a running app replica."""
 
     replica: Replica
     cpu_s: float  # CPU time since the previous reading
@@ -33,7 +33,10 @@ class ReplicaUsage:
 
 
 class UsageMeter:
-    """Remembers the previous reading of each process. Each reader needs a meter of its own."""
+    """Measures the memory of app replicas, and their CPU time since the previous measurement.
+
+    Each measurement resets that baseline, so callers must not share a meter.
+    """
 
     def __init__(self) -> None:
         self._previous: dict[str, tuple[float, float]] = {}  # by run id: the time and the CPU seconds

@@ -1,1 +1,1 @@
-"""The autoscaling rule, without I/O."""
+"""Chooses each app's number of replicas from its requests, CPU use and memory use. No I/O."""

@@ -1,4 +1,4 @@
-"""The leader's autoscaler: one rule for each app whose current release has `autoscale`."""
+"""The autoscaler on the Raft leader: proposes a replica count for each app whose manifest sets `autoscale`."""
 
 from __future__ import annotations
 

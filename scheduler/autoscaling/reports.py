@@ -9,7 +9,7 @@ from scheduler.ingress.demand import Demand
 
 
 class ReportBuilder:
-    """Reports only the apps that have traffic or a replica on this node."""
+    """Builds this node's load reports for the autoscaler, covering the apps with traffic or a replica here."""
 
     def __init__(self) -> None:
         self._unconfirmed: set[str] = set()  # had a request that the leader may not know of

@@ -1,4 +1,4 @@
-"""Makes room for the rollout of an app that has grown until the mesh is full.
+"""Frees capacity for the rolling update of an app that autoscaling has grown until the cluster is full.
 
 A rollout starts a new replica before it stops an old one, and ends when all wanted replicas are healthy. Neither is
 possible while the autoscaler wants as many replicas as fit, or more.

@@ -37,7 +37,7 @@ BURST_FACTOR = 2
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The result of the latest evaluation, for `apps why`."""
+    """The autoscaler's latest load averages and explanatory notes for one app, shown by `freecloud apps why`."""
 
     readings: tuple[Reading, ...] = ()
     notes: tuple[str, ...] = ()  # why the number is not the recommended one

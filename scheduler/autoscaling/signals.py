@@ -32,7 +32,7 @@ class ReplicaUsage:
 
 @dataclass(frozen=True, slots=True)
 class AppLoad:
-    """One node's measurements of one app since its previous report."""
+    """The requests, CPU and memory of one app that a node measured since its last report to the autoscaler."""
 
     app: str
     requests: float = 0.0  # mean number that awaited a response, plus those refused as busy per second
@@ -42,7 +42,10 @@ class AppLoad:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The average of one signal. `value` and `target` are per replica: a count of requests, or a percentage."""
+    """The average of one autoscaling metric (requests, CPU or memory), and the replica count that it recommends.
+
+    `value` and `target` are per replica: a count of requests, or a percentage.
+    """
 
     signal: Signal
     value: float | None  # None without measurements

@@ -1,4 +1,4 @@
-"""Runs each build of a node once, gives replicas a copy of the result, and prunes what is no longer needed.
+"""Builds each app's source once per node, gives its replicas a copy of the result, and prunes unused builds.
 
 A result is named by everything that went into it, so a second replica, a restart, a release command and a cron run all
 find it. The code that runs a build is imported on first use.
@@ -43,7 +43,7 @@ class _BuildLock:
 
 
 class Builder:
-    """The builds of one node."""
+    """Runs apps' dependency installs and build commands on this node, and caches the results for their replicas."""
 
     def __init__(
         self,

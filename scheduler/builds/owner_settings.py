@@ -54,7 +54,7 @@ NPM_IGNORED = (
 
 @dataclass(slots=True)
 class OwnerSettings:
-    """The settings of one build.
+    """The host's pip, npm, proxy and certificate settings, translated for use inside one app build's sandbox.
 
     Args:
         folder: Receives copies of files. The caller makes it readable for the build.

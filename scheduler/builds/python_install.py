@@ -49,7 +49,7 @@ fi
 
 @dataclass(slots=True)
 class Requirements:
-    """The requirements of an `install` file."""
+    """An app's Python dependencies, read from the requirements file or pyproject.toml that its manifest names."""
 
     texts: list[str] = field(default_factory=list)  # of the requirements, and of every file that they include
     uses_source: bool = False  # the result depends on other files of the source

@@ -1,4 +1,7 @@
-"""Taking over and copying directory trees that a build wrote. No function follows a link, and every one blocks."""
+"""Makes the daemon the owner of an app build's output files, and copies them for each replica.
+
+No function follows a symbolic link, and every one blocks.
+"""
 
 from __future__ import annotations
 

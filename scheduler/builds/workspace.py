@@ -1,4 +1,4 @@
-"""The sandbox of one build, in which its steps run one after another."""
+"""The sandbox in which an app's dependency install and build command run, one after another."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def read_source_file(source: Path, name: str) -> str | None:
 
 @dataclass(slots=True)
 class Workspace:
-    """One build of one app.
+    """Runs the install and build commands of one app build in a sandbox, and logs their output.
 
     Args:
         source: The unpacked source, which the steps change in place.

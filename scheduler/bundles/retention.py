@@ -1,4 +1,4 @@
-"""Decides which source bundles a node must keep."""
+"""Decides which bundles (app source archives) a node must keep on disk."""
 
 from __future__ import annotations
 

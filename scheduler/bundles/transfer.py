@@ -59,11 +59,11 @@ KEEP = Method("bundle.keep", KeepBundle, BundleKept, BUNDLES, Role.TRUSTED, Prio
 
 
 class BundleFetcher:
-    """Gets the bundles that this node lacks from other nodes.
+    """Downloads the bundles (app source archives) that this node lacks from other nodes.
 
     Args:
         holders: Returns the nodes to ask for a bundle, best first.
-        method: How to ask them.
+        method: The RPC method that fetches a bundle.
     """
 
     def __init__(

@@ -82,7 +82,10 @@ class TargetStatistics:
 
 
 class Score(NamedTuple):
-    """The cost of a replica. An idle, fast replica without pressure in this node's zone costs 1."""
+    """A replica's load-balancing cost, with the measurements behind it. Cheaper replicas are preferred.
+
+    An idle, fast replica in this node's zone, with low CPU and memory use, costs 1.
+    """
 
     cost: float
     in_flight: int

@@ -1,4 +1,4 @@
-"""The demand for each autoscaled app, as this ingress sees it. Other apps have no meter and cost nothing."""
+"""Measures each autoscaled app's request load at this node's reverse proxy. Other apps are not measured."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Demand(NamedTuple):
-    """The requests for one app during one interval."""
+    """One app's request counts and total response wait during one interval, as input for autoscaling."""
 
     waiting_s: float = 0.0  # the time that all of them together waited for a response, including held ones
     refused: int = 0  # answered with 503 because the app was busy
@@ -16,7 +16,10 @@ class Demand(NamedTuple):
 
 
 class Meter:
-    """Counts one app's requests. A request waits from `begin` until `add_waiting(now, -1)`, and ends with `close`."""
+    """Counts one app's HTTP requests and the time that they wait for a response, for autoscaling.
+
+    A request waits from `begin` until `add_waiting(now, -1)`, and ends with `close`.
+    """
 
     __slots__ = ("_waiting", "begun", "on_room", "open", "refused", "waiting_s")
 
@@ -51,7 +54,7 @@ class Meter:
 
 
 class Demands:
-    """The meters of one ingress, by app."""
+    """The request counters of this node's reverse proxy, one for each autoscaled app."""
 
     def __init__(self) -> None:
         self.meters: dict[str, Meter] = {}

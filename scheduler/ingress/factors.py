@@ -1,4 +1,4 @@
-"""The factors by which the balancer multiplies a replica's cost: one for its zone, and one for its pressure.
+"""Load-balancing penalties for a replica that is in another zone or under pressure (high CPU or memory use).
 
 They are small on purpose. A pressure is up to 20 s old and every ingress reacts to it at once, so a large factor would
 move the whole load back and forth.

@@ -1,4 +1,4 @@
-"""The page that a gateway shows at `/` when the mesh has several public apps."""
+"""The HTML list of public apps that a gateway (an internet-facing node) shows at `/` if there are several."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The public names that an ingress serves, and the redirect from HTTP to HTTPS. No I/O."""
+"""The public host names that a node's reverse proxy serves, and the redirect from HTTP to HTTPS. No I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CHALLENGE_PATH = b"/.well-known/acme-challenge/"
 
 @dataclass(frozen=True, slots=True)
 class PublicNames:
-    """Exact host names, and the suffixes under which NAME.SUFFIX is an app's host."""
+    """The host names that the reverse proxy routes to apps: exact names, and suffixes that match APP.SUFFIX."""
 
     hosts: Mapping[str, AppMatch] = field(default_factory=dict)
     suffixes: tuple[str, ...] = ()

@@ -103,7 +103,7 @@ class RequestQueues:
 
 
 class Queue:
-    """One app's held requests, oldest first."""
+    """The HTTP requests that wait for a free replica of one autoscaled app, oldest first."""
 
     def __init__(self) -> None:
         self.holds: dict[Hold, None] = {}
@@ -146,7 +146,10 @@ class Queue:
 
 
 class Hold:
-    """One request's waits for a replica. It waits again if the replica that it got cannot be reached."""
+    """Keeps one HTTP request queued until a replica of its autoscaled app can take it.
+
+    The request waits again if the replica that it got cannot be reached.
+    """
 
     def __init__(
         self,

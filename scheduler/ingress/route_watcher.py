@@ -32,7 +32,7 @@ class RoutingState(Protocol):
 
 
 class WatchedLedger(Protocol):
-    """The part of `consensus.ledger.ledger.Ledger` that `RouteWatcher` uses."""
+    """The interface for reading and watching the Raft cluster state, to keep the proxy's routes current."""
 
     @property
     def state(self) -> RoutingState: ...
@@ -40,7 +40,7 @@ class WatchedLedger(Protocol):
 
 
 class WatchedGossip(Protocol):
-    """The part of `gossip.service.Gossip` that `RouteWatcher` uses."""
+    """The interface for reading and watching the gossip membership, to keep the proxy's routes current."""
 
     def view(self) -> Mapping[NodeId, MemberView]: ...
     def watch(self) -> AbstractContextManager[trio.MemoryReceiveChannel[Any]]: ...

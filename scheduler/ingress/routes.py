@@ -70,7 +70,7 @@ class AppRoute:
 
 @dataclass(frozen=True, slots=True)
 class RouteTable:
-    """Every app's route, at one moment."""
+    """The reverse proxy's snapshot of which replicas can serve each app."""
 
     apps: Mapping[str, AppRoute] = field(default_factory=dict)
     public: Mapping[str, AppRoute] = field(default_factory=dict)  # the part that gateways serve

@@ -1,4 +1,4 @@
-"""Spans for sampled requests: one for the request, one for each try, and one for each wait for a replica.
+"""Tracing spans for proxied HTTP requests: one per request, one per attempt, and one per wait for a replica.
 
 A request that is not sampled reaches the app unchanged. Marking it as "not sampled" would switch off the traces of an
 app whose SDK follows its caller, as SDKs do by default.
@@ -33,7 +33,7 @@ WAIT_NS_MIN = 1_000_000
 
 
 class IngressTracer:
-    """Samples the requests of one ingress."""
+    """Chooses which HTTP requests at this node's reverse proxy are sampled for distributed tracing."""
 
     def __init__(self, sampler: Sampler, add_spans: AddSpans) -> None:
         self._sampler = sampler
@@ -55,7 +55,7 @@ class IngressTracer:
 
 
 class TracedProxyRequest(ProxyRequest):
-    """One sampled request. Its spans are exported together when it ends."""
+    """A proxied HTTP request that records tracing spans, and exports them together when it ends."""
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ NO_TARGET = ("", "")
 
 
 class TrafficCounts:
-    """The requests for one replica. The buckets are not cumulative."""
+    """One app replica's request counts by HTTP status class, and its latency histogram (not cumulative)."""
 
     __slots__ = ("buckets", "classes", "duration_s", "requests_at_prune")
 
@@ -29,7 +29,10 @@ class TrafficCounts:
 
 
 class Traffic:
-    """Counts by app and replica. The replica is "" if the ingress responded itself, and the app if it is unknown."""
+    """The reverse proxy's request counts and latency histograms, keyed by app name and replica id.
+
+    The replica id is "" if the proxy responded itself. The app name is "" if the app is unknown.
+    """
 
     def __init__(self) -> None:
         self._counts = {NO_TARGET: TrafficCounts()}

@@ -1,4 +1,4 @@
-"""Requests at an untrusted gateway: its own replicas serve what they can, and trusted nodes serve the rest.
+"""HTTP proxying on an untrusted gateway (an internet-facing node): to local replicas, or else to trusted nodes.
 
 A trusted node is a target like a replica, so balancing, connection reuse and retries work as they do elsewhere.
 """
@@ -43,7 +43,7 @@ def trusted_target(node_id: NodeId) -> Target:
 
 
 class GatewayUpstreams:
-    """Connects to the gateway's own replicas and to trusted nodes."""
+    """Opens an untrusted node's proxy connections: to its own app replicas, or to a trusted node's proxy."""
 
     def __init__(self, peers: TunnelOpener, local: LocalReplicas) -> None:
         self._peers = peers
@@ -59,7 +59,10 @@ class GatewayUpstreams:
 
 
 class GatewayProxyRequest(ProxyRequest):
-    """One request at an untrusted gateway. The route table's `fallback` has the linked trusted nodes."""
+    """Proxies one HTTP request on an untrusted, internet-facing node: to a local replica, or else a trusted node.
+
+    The route table's `fallback` lists the connected trusted nodes.
+    """
 
     async def run(self) -> None:
         if self._taken is not None or self._is_decided_here():

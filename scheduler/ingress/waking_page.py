@@ -1,4 +1,4 @@
-"""The page that a browser gets when a node has not woken in time."""
+"""The self-reloading 503 page that a browser gets while a sleeping app or its node is still starting."""
 
 from __future__ import annotations
 

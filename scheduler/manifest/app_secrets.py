@@ -1,7 +1,9 @@
-"""The link between a release and its app's own secrets, which `deploy --env-file` and `secrets set --app` store.
+"""Names the cluster state records that hold an app's own secrets, and determines which of them a release gets.
 
-All secrets of one app share one ledger record named `env:APP`. A release lists that name among its secrets, and the
-node replaces it with the variables in the record when it starts a replica.
+`deploy --env-file` and `secrets set --app` store these secrets.
+
+All secrets of one app share one record named `env:APP`. A release lists that name among its secrets, and the node
+replaces it with the variables in the record when it starts a replica.
 
 The values of a deploy go into a numbered batch, `env:APP:NUMBER`, which also repeats all values that are still pending.
 A new release lists the newest batch after `env:APP`, so no earlier release gets them. Once that release is stable, the

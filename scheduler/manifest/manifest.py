@@ -122,7 +122,7 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """The `stop` block: the signal that every process gets, and the time until the remaining ones are killed."""
+    """The manifest's `stop` block: the signal that stops an app's processes, and the grace period before SIGKILL."""
 
     signal: str = "SIGTERM"  # by name, because the numbers differ between architectures
     grace_s: float = STOP_GRACE_S
@@ -138,7 +138,10 @@ class CronJob:
 
 @dataclass(frozen=True, slots=True)
 class Autoscaling:
-    """The `autoscale` block. Each target is per replica, and a target of 0 switches its signal off."""
+    """The manifest's `autoscale` block: the range of replica counts, and targets for requests, CPU and memory.
+
+    Each target is per replica. A metric whose target is 0 is ignored.
+    """
 
     min: int
     max: int

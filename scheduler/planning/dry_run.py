@@ -28,7 +28,7 @@ ROUNDS_MAX = 200
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One line of a plan: "+" starts something, "-" stops something, "~" changes something."""
+    """One predicted action in the output of `deploy --plan`: a start ("+"), a stop ("-") or a change ("~")."""
 
     sign: str
     text: str

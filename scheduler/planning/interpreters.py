@@ -1,4 +1,7 @@
-"""Which well-known interpreters a manifest certainly needs from its node. In case of doubt it needs none."""
+"""Infers from an app's manifest which interpreters, such as node or ruby, a machine must have to run it.
+
+An interpreter is required only if the need is certain.
+"""
 
 from __future__ import annotations
 

@@ -71,7 +71,10 @@ class ReleaseFailure:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """A pause in placing replicas of an app whose deploys have all failed, begun when one of them is unassigned."""
+    """A delay before the scheduler places more replicas of an app whose deploys have all failed.
+
+    It begins when one of the app's replicas is unassigned from its node.
+    """
 
     until: float
     request: tuple[int, int, int]  # the release, the number of replicas and the last restart; a change ends the pause

@@ -1,6 +1,6 @@
 """The leader's decisions about release commands and cron jobs: when and where they run, and when a run is lost.
 
-Nothing here guarantees that a command runs at most once; the ledger does (`consensus.ledger.ledger_runs`).
+Nothing here guarantees that a command runs at most once; the Raft state machine does (`consensus.ledger.ledger_runs`).
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ K = TypeVar("K", bound=Hashable)
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A move that would improve the spread of an app."""
+    """A possible move of one replica to another node, which would spread its app more evenly over zones or nodes."""
 
     old: Assignment
     node: NodeId
@@ -66,7 +66,7 @@ class _Ages(Generic[K]):
 
 
 class Rebalancer:
-    """Starts, finishes and gives up moves for one term of one leader.
+    """Moves replicas between nodes to spread each app evenly. Its state lasts for one Raft term of the leader.
 
     Args:
         settle_s: The time for which a node must be up before replicas move to it. With 0, no move starts.

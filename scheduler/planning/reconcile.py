@@ -92,7 +92,7 @@ def reconcile(view: ClusterView) -> Plan:
 
 @dataclass(slots=True)
 class _Draft:
-    """The plan under construction during one call of `reconcile`."""
+    """Accumulates the Raft entries that one scheduling pass will propose, and the reasons shown to the user."""
 
     view: ClusterView
     landscape: ClusterAllocation = field(init=False)

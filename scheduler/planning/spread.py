@@ -17,7 +17,7 @@ from scheduler.planning.rollout import wanted
 
 
 class Move(NamedTuple):
-    """A replica, and the additional replica that will replace it."""
+    """An app replica's move to another node: its current assignment, and that of the replica that will replace it."""
 
     old: Assignment
     new: Assignment

@@ -1,4 +1,7 @@
-"""Which releases a node may be trusted with. Placement and the orders for untrusted nodes apply the same rule."""
+"""Decides whether an app's manifest allows it to run on a given untrusted node.
+
+The same rule applies when replicas are placed and when an untrusted node is sent its assignments.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operations of provider adapters.
+"""The interfaces that the API clients of hosting providers, such as Fly.io and Vercel, implement.
 
 Each provider's module has a class `ADAPTER(token, workspace)`. Its methods block, and raise the errors that
 `scheduler.providers.api` describes. Text in their results comes from the provider, and is not safe for a terminal.
@@ -20,7 +20,7 @@ NODE_PORT = 8080
 
 @dataclass(frozen=True, slots=True)
 class Workspace:
-    """A workspace, team or organization."""
+    """A workspace, team or organization in a user's account at a hosting provider."""
 
     id: str
     name: str
@@ -35,7 +35,10 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class ServiceSpec:
-    """A service that runs one node. Exactly one of `image` and `repo` is set."""
+    """The settings for creating a container service that runs one freecloud node at a hosting provider.
+
+    Exactly one of `image` and `repo` is set.
+    """
 
     name: str  # "fc-", eight characters of the mesh id, "-", and the node's name
     variables: Mapping[str, str] = field(repr=False)
@@ -56,7 +59,7 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """The state of a service's newest deployment. "none" means that no deployment was started."""
+    """The state of a service's newest deployment at a hosting provider; "none" if no deployment was started."""
 
     state: Literal["none", "queued", "building", "starting", "live", "failed", "suspended"]
     detail: str = ""  # the provider's own word for the state, or its reason for a failure
@@ -82,7 +85,10 @@ class Site:
 
 
 class Adapter(ABC):
-    """A client of one provider, acting in one workspace. An empty `workspace` means the default one."""
+    """The base class of hosting providers' API clients.
+
+    Each acts in one workspace (team or organization). An empty `workspace` means the account's default one.
+    """
 
     @abstractmethod
     def whoami(self) -> Account:
@@ -90,7 +96,7 @@ class Adapter(ABC):
 
 
 class NodeHost(Adapter):
-    """A provider that runs containers."""
+    """The client interface of a hosting provider that can run freecloud nodes as containers."""
 
     poll_s_max = 10.0
     """A caller that waits for a deployment backs off to this interval, which stays within the rate limit."""
@@ -130,7 +136,7 @@ class NodeHost(Adapter):
 
 
 class StaticHost(Adapter):
-    """A provider that serves files."""
+    """The client interface of a hosting provider that publishes static websites."""
 
     @abstractmethod
     def select_workspace(self, preferred: str = "") -> str:

@@ -1,4 +1,4 @@
-"""The HTTP client that all adapters use: timeouts, bounded retries, and errors that name the cause.
+"""The HTTP client for hosting providers' APIs: timeouts, bounded retries, and errors that name the cause.
 
 | Response | Error | Code |
 |---|---|---|

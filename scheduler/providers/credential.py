@@ -1,4 +1,4 @@
-"""The content of a vault entry. An entry is named after its provider."""
+"""A login at a hosting provider, as stored under the provider's name in the encrypted credential vault."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ROTATE_AFTER_MS = 30 * 24 * 3600 * 1000
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """A login at one provider. Times are milliseconds since the epoch."""
+    """A hosting provider's API or OAuth token, with its rotation state. Times are Unix milliseconds."""
 
     provider: str
     token: str = field(repr=False)  # an API token, or an OAuth access token

@@ -52,7 +52,7 @@ class Organization:
 
 
 class FlyApi(ProviderApi):
-    """Tells apart the errors that Fly.io reports with other statuses than usual."""
+    """The HTTP client for Fly.io. It classifies errors by their body where the HTTP status is misleading."""
 
     def error(self, action: str, reply: Reply, is_unknown: bool = False) -> FreecloudError:
         error = super().error(action, reply, is_unknown)
@@ -70,7 +70,11 @@ class FlyApi(ProviderApi):
 
 
 class FlyAccount(TokenIssuer):
-    """Accepts macaroons, with or without their scheme, and the older tokens. A workspace is an organization's slug."""
+    """The client for a Fly.io account: identifies the user, and creates, lists and revokes API tokens.
+
+    It accepts macaroon tokens, with or without their scheme prefix, and Fly.io's older tokens. `workspace` is an
+    organization's slug.
+    """
 
     def __init__(self, token: Callable[[], str], workspace: str = "") -> None:
         self._machines = FlyApi("fly", MACHINES_URL, lambda: authorization(token(), only_macaroons=True))

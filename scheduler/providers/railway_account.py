@@ -29,11 +29,11 @@ SHOWN_CHARS_MIN = 4
 
 
 class NotAuthorized(RefusedError):
-    """Railway's one answer both to a dead token and to a live token that lacks a permission."""
+    """Railway's "not authorized" error, which means either an invalid token or a missing permission."""
 
 
 class RailwayApi(ProviderApi):
-    """Tells apart the errors that Railway reports only as text."""
+    """The HTTP client for Railway's API. It classifies the errors that only their message text identifies."""
 
     def error(self, action: str, reply: Reply, is_unknown: bool = False) -> FreecloudError:
         error = super().error(action, reply, is_unknown)
@@ -56,7 +56,10 @@ class RailwayApi(ProviderApi):
 
 
 class RailwayAccount(TokenIssuer):
-    """Accepts account, workspace and OAuth tokens. Only an account token can create tokens."""
+    """The client for a Railway account: identifies the user, and creates, lists and revokes API tokens.
+
+    It accepts account, workspace and OAuth tokens. Only an account token can create tokens.
+    """
 
     def __init__(self, token: Callable[[], str], workspace: str = "") -> None:
         self._api = RailwayApi("railway", BASE_URL, token)

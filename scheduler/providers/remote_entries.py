@@ -1,4 +1,4 @@
-"""The vault entries of storage remotes: their names, and when their credentials are due for replacement."""
+"""Names the stored credentials of remotes (outside storage services), and computes when to replace them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Token rotation as a state machine without I/O. Its state is part of the credential.
+"""The state machine that replaces a hosting provider's API token. No I/O; its state is stored with the token.
 
     auto --claim--> creating --store--> verifying --switch--> revoking --finish--> auto or leftover
                         |                   |

@@ -1,4 +1,7 @@
-"""The schedule of rotation. It needs only the clear metadata of a vault entry, so a locked node can apply it."""
+"""Decides when a hosting provider's token is due for rotation.
+
+It needs only a credential's unencrypted metadata, so it works while the credential vault is locked.
+"""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ _URL = re.compile(r"https?://[A-Za-z0-9][A-Za-z0-9.-]{0,252}(:[0-9]{1,5})?/?")
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """One file of a deployment."""
+    """One file of a static site to upload to a hosting provider, with its digest and size."""
 
     path: str  # at the provider, without a leading slash
     source: Path | bytes

@@ -51,7 +51,7 @@ class NotDelegated(OSError):
 
 
 class AppsUnit:
-    """The transient unit that holds the apps of one service."""
+    """The transient systemd unit that holds a node's app processes, separate from the daemon's own unit."""
 
     def __init__(self, service: Path, seed: str, slice_name: str, *, user: bool) -> None:
         self.service = service
@@ -79,7 +79,10 @@ class AppsUnit:
 
 
 class Subtree:
-    """The cgroup that holds one node's replicas, in a cgroup without processes that this daemon may manage."""
+    """The cgroup v2 directory under which this node creates a cgroup for each app replica.
+
+    Its parent is a cgroup that has no processes and that this daemon may manage.
+    """
 
     def __init__(self, parent: Path, seed: str, unit: AppsUnit | None = None) -> None:
         self.root = parent / f"freecloud-{seed}"

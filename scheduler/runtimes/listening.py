@@ -1,4 +1,4 @@
-"""Find the TCP addresses that a run listens on, to explain a health check that cannot connect.
+"""Finds the TCP addresses that an app's processes listen on, to explain a health check that cannot connect.
 
 Source: proc_net_tcp in the kernel's networking documentation.
 """

@@ -33,7 +33,7 @@ class HealthCheck:
 
 @dataclass(frozen=True, slots=True)
 class RestartPolicy:
-    """How long to wait before the next start, and when to stop trying."""
+    """The backoff between restarts of a failed app replica, and the number of restarts after which to give up."""
 
     first_s: float
     last_s: float
@@ -133,7 +133,7 @@ class LogLines:
 @RUNTIME.message("runner.tunnel")
 @dataclass(frozen=True, slots=True)
 class TunnelTo:
-    """The header of an ingress tunnel: the target replica and its assignment index.
+    """The header of a node-to-node stream for proxied HTTP requests, naming the target replica and its assignment.
 
     It holds no address, so a peer cannot use the tunnel to reach arbitrary ports.
     """

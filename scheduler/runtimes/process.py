@@ -169,7 +169,10 @@ class ProcessRuntime:
 
 @dataclass(slots=True)
 class ProcessRun:
-    """A handle to a command that runs under a shim. It holds no connection, so it can be dropped at any time."""
+    """The daemon's handle to an app command that runs under a shim (a supervisor process).
+
+    It holds no connection, so it can be dropped at any time.
+    """
 
     _folder: Path
     _facts: RunFacts
@@ -321,7 +324,7 @@ async def _ask(folder: Path, run_id: str, request: dict[str, Any]) -> dict[str, 
 
 
 class _Lines:
-    """Newline-delimited JSON over a shim's control socket."""
+    """Exchanges newline-delimited JSON with an app's supervisor process over that process's control socket."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream

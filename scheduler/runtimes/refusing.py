@@ -12,7 +12,7 @@ from scheduler.runtimes.sandbox_probe import interpreters
 
 
 class RefusingRuntime:
-    """Refuses every start, and finds nothing to adopt."""
+    """The app runtime of a node without a working sandbox: it refuses to start apps, and finds none running."""
 
     async def start(self, launch: Launch, *, deadline: float) -> Run:
         raise RefusedError(

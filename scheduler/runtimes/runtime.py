@@ -72,7 +72,7 @@ class NodeAppLimits:
 
 @dataclass(frozen=True, slots=True)
 class Stdio:
-    """Standard streams for a run that a user is attached to, in place of /dev/null and the log."""
+    """The stdin, stdout and stderr descriptors of an interactive command, in place of /dev/null and the app's log."""
 
     descriptors: tuple[int, int, int]  # three different numbers; the caller closes them after the start
     terminal: str = ""  # the value of TERM if they are a pseudo-terminal, which becomes the controlling terminal
@@ -80,7 +80,7 @@ class Stdio:
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """Everything that a runtime needs for one run."""
+    """The parameters for starting one sandboxed app process: its command, environment, folders and limits."""
 
     replica_id: str
     run_id: str  # random; names this run in its folder and on its control socket
@@ -106,7 +106,7 @@ class Launch:
 
 @dataclass(frozen=True, slots=True)
 class RunExit:
-    """How a run ended."""
+    """How an app process ended: its exit code or signal, the time and the reason."""
 
     code: int | None  # exit status, or
     signal: int | None  # the signal that killed it; neither: nobody saw it end
@@ -142,7 +142,7 @@ class RunExit:
 
 @dataclass(frozen=True, slots=True)
 class RunFacts:
-    """The pids, start times and exit status of a run, as reported by its shim or read from the shim's record."""
+    """The pids, start times and exit status of an app command, as its supervisor process reported or saved them."""
 
     run_id: str
     shim_pid: int
@@ -192,7 +192,7 @@ class Run(Protocol):
 
 
 class Runtime(Protocol):
-    """Starts runs, and finds those that an earlier daemon started."""
+    """The interface for starting app processes, and for reattaching to those that survived a daemon restart."""
 
     async def start(self, launch: Launch, *, deadline: float) -> Run:
         """Start one run.

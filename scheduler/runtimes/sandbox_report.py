@@ -48,7 +48,7 @@ SO_ATTACH_FILTER = 26
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """The facts about a machine that explain a failed probe."""
+    """The host's kernel features and privileges, used to explain why an app sandbox does not work on it."""
 
     kernel: str
     is_root: bool

@@ -1,6 +1,6 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a shim weighs.
-"""Performs `connect()` on an app's behalf, on kernels that do not let the shim attach a filter to TCP sockets.
+"""Makes an app's `connect()` calls in its shim (supervisor process), if the kernel forbids TCP socket filters.
 
 Linux 6.18 requires network administration privileges for such a filter. Without them, the shim duplicates the app's
 descriptor, copies the address, checks the copy and connects. The app's own system call never runs, so the app cannot

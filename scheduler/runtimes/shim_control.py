@@ -1,4 +1,4 @@
-"""The transport of the shim's control socket: peer uid checks, size limits and idle timeouts.
+"""The control socket of the shim (an app's supervisor process): peer uid checks, size limits and idle timeouts.
 
 The shim must stay small, so this module uses `_socket`; `socket` would import `enum` and add 1.2 MB.
 """
@@ -23,7 +23,7 @@ CLIENT_SILENT_S_MAX = 5.0
 
 
 class Client:
-    """One connection to the control socket."""
+    """One connection that an app's supervisor process has accepted on its control socket."""
 
     def __init__(self, sock: _socket.socket) -> None:
         self.sock = sock
@@ -34,7 +34,7 @@ class Client:
 
 
 class ControlSocket:
-    """The unix socket on which a shim accepts the daemon's requests.
+    """The unix socket on which a shim (an app's supervisor process) accepts the daemon's requests.
 
     It binds a path relative to the current folder, because an absolute path may exceed the limit of 107 bytes.
 

@@ -1,6 +1,9 @@
 # ruff: noqa: PTH106, PTH108, PTH208
 # `pathlib` would double what a shim weighs.
-"""The shim's operations on descriptors and folders. Imported by the shim: small modules only."""
+"""File descriptor and folder helpers for the shim (an app's supervisor process).
+
+Import only small modules here, to keep each shim's memory use low.
+"""
 
 from __future__ import annotations
 

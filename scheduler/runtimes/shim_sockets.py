@@ -1,6 +1,6 @@
 # ruff: noqa: PTH123
 # `pathlib` would double what a shim weighs.
-"""Creates an app's internet sockets in the shim, each with the packet filter of `socket_rules.py` attached.
+"""Creates an app's internet sockets in its shim (supervisor process), with the packet filter of `socket_rules.py`.
 
 Seccomp user notification (Linux 5.9) passes the app's `socket()` calls to the shim. The shim creates the socket, locks
 the filter on it and installs it in the app's descriptor table. Traffic does not pass through the shim. This works for

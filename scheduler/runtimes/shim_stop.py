@@ -1,4 +1,4 @@
-"""Signalling every process of an app, and noticing when the last one has exited. Imported by the shim.
+"""Lets the shim (an app's supervisor process) signal all of the app's processes, and notice when the last exits.
 
 The first process is often a shell or npm, which dies of the signal while the server below it is still finishing.
 Without bubblewrap, that server becomes a child of the shim, which is a subreaper. Bubblewrap's outer process exits
@@ -19,7 +19,7 @@ POLL_S = 0.01
 
 
 class GracePeriod:
-    """The time between the stop signal and SIGKILL.
+    """Sends the stop signal to all of an app's processes, and tracks their exit in the time before SIGKILL.
 
     Args:
         child: The process that the shim started.

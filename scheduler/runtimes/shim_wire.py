@@ -1,4 +1,7 @@
-"""JSON for the shim, using only the C module `_json`. Importing `json` loads `re` and `enum`: 1.2 MB per shim."""
+"""JSON for the shim (an app's supervisor process), using only the C module `_json`.
+
+Importing `json` loads `re` and `enum`: 1.2 MB per shim.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,9 @@ CHECK_READ_S_MIN, CHECK_READ_S_MAX = 0.005, 0.25
 
 
 class CommandStreams:
-    """Owns both ends of a command's streams until `release_child_ends`, and then the daemon's ends.
+    """The pipes or pseudo-terminal that connect the daemon to an `apps exec` command's standard streams.
+
+    It owns both ends until `release_child_ends`, and then only the daemon's ends.
 
     Args:
         terminal: The value of TERM for a pseudo-terminal, or "" for pipes.

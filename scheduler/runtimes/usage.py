@@ -1,4 +1,4 @@
-"""The CPU time and memory of a run, from its control groups or else from /proc. Blocking: use a worker thread."""
+"""Reads an app's CPU time and memory from its cgroups, or else from /proc. Blocking: use a worker thread."""
 
 from __future__ import annotations
 

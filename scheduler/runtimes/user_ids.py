@@ -79,7 +79,7 @@ def spare_ids(mapped: Sequence[range]) -> list[range]:
 
 
 class UserTable:
-    """Gives each replica, run and build an id that no other has, and remembers it across restarts of the daemon.
+    """Assigns a unique Unix uid to each app replica, one-off command and build, and keeps it across restarts.
 
     Ids are assigned in rotation, so one is reused as late as possible. The methods may be called from any thread.
 

@@ -37,7 +37,10 @@ class Compressed:
 
 
 class FileCache:
-    """Least-recently-used caches. Locks keep concurrent requests for a file from repeating the work."""
+    """LRU caches of the content hashes and gzip copies of a static site's files.
+
+    Locks keep concurrent requests for a file from repeating the work.
+    """
 
     def __init__(self, gzip_bytes_max: int = GZIP_CACHE_BYTES_MAX, keep_s: float = GZIP_KEEP_S) -> None:
         self._keep_s = keep_s

@@ -30,7 +30,7 @@ def plain_response(status: int, headers: dict[str, str] | None = None) -> Respon
 
 
 class Responder:
-    """Answers requests from one site.
+    """Builds the HTTP response to each request for a static site's files.
 
     Args:
         spa: Whether a request for a page that does not exist gets the root's index.html.

@@ -47,7 +47,7 @@ class Timeouts(NamedTuple):
 
 
 class Connection:
-    """One client's socket. A wait that exceeds its time limit raises TimeoutError."""
+    """A client's connection to the static file server. A wait that exceeds its time limit raises TimeoutError."""
 
     def __init__(self, sock: socket.socket, timeouts: Timeouts) -> None:
         sock.setblocking(False)
@@ -111,7 +111,7 @@ class Connection:
 
 
 class Server:
-    """Serves a bounded number of connections. When it is full, a new client replaces the longest idle one."""
+    """The HTTP server of a static site. At its connection limit, a new client replaces the longest idle one."""
 
     def __init__(self, responder: Responder, timeouts: Timeouts, connections_max: int) -> None:
         self._responder = responder

@@ -39,7 +39,7 @@ class File:
 
 
 class Site:
-    """The public files below one directory."""
+    """The files below a static site's root directory that may be served to visitors."""
 
     def __init__(self, root: str) -> None:
         self._prefix = os.path.join(os.path.realpath(root), "")

@@ -1,4 +1,4 @@
-"""OAuth logins at providers: the three flows, and refreshing and revoking their tokens."""
+"""OAuth logins at hosting providers (PKCE, device flow, Netlify tickets), and token refresh and revocation."""
 
 from __future__ import annotations
 

@@ -22,7 +22,10 @@ POLL_S = 0.1
 
 
 class CodeLogin:
-    """Listens for the redirect while it is entered. Show `url`, then call `wait`."""
+    """An OAuth authorization-code login, as a context manager that listens on loopback for the browser's redirect.
+
+    Show `url` to the user, then call `wait` for the tokens.
+    """
 
     user_code = ""
 
@@ -91,7 +94,10 @@ def parse_redirect(url: str, state: str) -> dict[str, str] | None:
 
 
 class _Listener(socketserver.ThreadingTCPServer):
-    """Serves each connection in a thread, because browsers open connections that they leave idle."""
+    """The loopback HTTP server that receives the browser's redirect at the end of an OAuth login.
+
+    It serves each connection in a thread, because browsers open connections that they leave idle.
+    """
 
     daemon_threads = True
     allow_reuse_address = sys.platform != "win32"  # there it would let two programs share the port

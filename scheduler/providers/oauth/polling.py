@@ -73,7 +73,7 @@ class DeviceLogin:
 
 
 class TicketLogin:
-    """A Netlify ticket. Show `url`, then call `wait`."""
+    """A Netlify login that the user approves in a browser. Show `url`, then call `wait` to poll for the token."""
 
     user_code = ""
 

@@ -105,7 +105,7 @@ def is_web_url(url: object) -> bool:
 
 
 class OAuthServer:
-    """Sends the requests of one public client, which has no secret."""
+    """Calls a hosting provider's OAuth token and revocation endpoints, as a public client (no client secret)."""
 
     def __init__(self, provider: str, client_id: str) -> None:
         self.api = ProviderApi(provider, oauth_url(provider), None, setting="OAUTH")

@@ -1,7 +1,8 @@
-"""Encrypt and decrypt the vault key and the entries.
+"""Encrypts and decrypts the credential vault's master key and its entries (the stored credentials).
 
 Each AES-256-GCM key encrypts one message, so every nonce is zero. An entry's additional data includes both public keys
-of the vault. A keeper has no other copy of them, and learns that they are the owner's by decrypting the entry.
+of the vault. A keeper (a node that may decrypt the entry) has no other copy of them, and learns that they are the
+owner's by decrypting the entry.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ Random = Callable[[int], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Metadata:
-    """The part of an entry that is readable while the vault is locked."""
+    """The unencrypted fields of a stored credential, which are readable while the credential vault is locked."""
 
     name: str
     revision: int

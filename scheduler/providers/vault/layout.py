@@ -45,7 +45,7 @@ _TAG_AND_SIGNATURE = KEY_BYTES + TAG_BYTES + SIGNATURE_BYTES
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The vault key, encrypted under the passphrase, and its public keys."""
+    """The credential vault's header: its master key, encrypted under the passphrase, and its public keys."""
 
     vault_id: bytes
     memory_kib: int
@@ -88,7 +88,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class EncryptedEntry:
-    """One revision of an entry."""
+    """One revision of a credential as the vault stores it: ciphertext, metadata, wrapped keys and signature."""
 
     grant: Grant
     revision: int

@@ -1,4 +1,4 @@
-"""An entry's plaintext: the fields of a `Credential` as a JSON object."""
+"""Converts a provider credential to and from the JSON object that the credential vault encrypts."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ _SEGMENT = r"[A-Za-z0-9_-][A-Za-z0-9._-]*"
 
 
 class BackendError(FreecloudError):
-    """A call failed. This class itself stands for a response that the service's API does not describe."""
+    """The base class of errors from an outside storage service. It is raised directly for an unexpected response."""
 
     code = "remote.failed"
 
@@ -67,14 +67,14 @@ class RemoteFull(BackendError):
 
 
 class RemotePaused(BackendError):
-    """The project is paused or its billing is disabled. Its owner must resume it."""
+    """The user's project at the storage provider is paused or has billing disabled. Its owner must resume it."""
 
     code = "remote.paused"
     kind = Kind.UNAVAILABLE
 
 
 class RemoteUnreachable(BackendError):
-    """No response came, or a server error did. A write may have taken effect."""
+    """The outside storage service did not respond, or returned a server error. A write may have taken effect."""
 
     code = "remote.unreachable"
     kind = Kind.UNAVAILABLE
@@ -91,7 +91,9 @@ Page = tuple[list[Entry], str]
 
 
 class Backend(ABC):
-    """One bucket of a service. Several threads may call it at once. Every call may raise `BackendError`.
+    """The client interface for one bucket at an outside storage service, such as S3.
+
+    It is thread-safe. Every call may raise `BackendError`.
 
     A key is made of names separated by `/`. A name has ASCII letters, digits, `_`, `-` and `.`, but no leading `.`.
     """

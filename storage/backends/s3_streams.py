@@ -52,14 +52,17 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """Identifies one version of an object's content."""
+    """The size and ETag that identify one version of an S3 object's content."""
 
     size: int
     etag: str
 
 
 class S3Streams:
-    """One bucket. `storage.backends.settings` describes the arguments; `ca_pem` replaces the system's certificates."""
+    """A client that streams objects of any size to and from one bucket at an outside S3 service.
+
+    `storage.backends.settings` describes the arguments; `ca_pem` replaces the system's certificates.
+    """
 
     def __init__(self, settings: Mapping[str, str], credential: Mapping[str, str], ca_pem: str = "") -> None:
         settings, credential = check_settings("s3", settings), check_credential("s3", credential)
@@ -199,7 +202,10 @@ class S3Streams:
 
 
 class Upload:
-    """A multipart upload. It holds one part that is being filled, and `PARTS_AT_ONCE` that are being sent."""
+    """Writes a byte stream to an outside S3 service as a multipart upload.
+
+    It buffers one part that is being filled, and up to `PARTS_AT_ONCE` that are being sent.
+    """
 
     def __init__(self, bucket: S3Streams, key: str, upload_id: str) -> None:
         self._bucket, self._key, self._id = bucket, key, upload_id

@@ -1,4 +1,4 @@
-"""Checks of a remote's settings and credential as the user typed them. They do no I/O and quote no credential.
+"""Validates the settings and credential typed for an outside storage service. No I/O; errors quote no credential.
 
 | Kind | Settings | Credential |
 |---|---|---|

@@ -64,7 +64,7 @@ class Reply:
 
 
 class Transport:
-    """Sends requests from any number of threads, and keeps connections open between them."""
+    """A thread-safe HTTP client for one outside storage service, with a pool of keep-alive connections."""
 
     def __init__(self, base_url: str, timeout_s: float, tls: ssl.SSLContext | None = None) -> None:
         self.host = urlsplit(base_url).netloc
@@ -217,7 +217,10 @@ class _Dropped(RemoteUnreachable):
 
 
 class _Connection:
-    """One connection, which a timer shuts down when a request is late. The timeouts of httpx restart with each byte."""
+    """An HTTP connection to a storage service, which a timer shuts down when a request exceeds its time limit.
+
+    The timeouts of httpx cannot do that, because they restart with each byte.
+    """
 
     def __init__(self, base_url: str, timeout_s: float, tls: ssl.SSLContext) -> None:
         self.has_expired = False

@@ -29,7 +29,7 @@ _FILE = re.compile(r"([0-9a-f]{64})(?:\.([0-9a-f]{1,16}))?")
 
 
 class ChunkFolders(Protocol):
-    """The folders of one store; the simulator has them in memory."""
+    """The interface to the directories that hold a node's chunk files. The test simulator keeps them in memory."""
 
     def existing(self) -> tuple[str, ...]:
         """The names of those that were ever used, sorted."""

@@ -29,7 +29,7 @@ class NewChunk:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The segment file and offset of a packed chunk."""
+    """The location of a small chunk: its segment (a file shared by many small chunks), and its offset there."""
 
     segment: int
     offset: int
@@ -37,7 +37,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class ChunkEntry:
-    """One chunk on this node's disk."""
+    """The index record of a chunk on this node's disk, with its size, location and time of last verification."""
 
     stored_bytes: int
     generation: int

@@ -17,7 +17,7 @@ REST = 4
 
 
 class Compaction:
-    """The background task that compacts sparse segment files.
+    """The background task that frees the space of deleted chunks in segments (files shared by small chunks).
 
     Args:
         store: The local chunk store.

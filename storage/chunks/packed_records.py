@@ -30,7 +30,7 @@ HEADER_BYTES = _HEADER.size + _CRC.size
 
 
 class State(IntEnum):
-    """The liveness of a segment record. Stored in one byte: never renumber."""
+    """Whether a chunk's record in a segment file is in use or is garbage. Stored in one byte: never renumber."""
 
     ALIVE = 1
     DEAD = 2  # deleted, moved to another segment, or not what it was
@@ -38,7 +38,7 @@ class State(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One chunk in a segment, without its bytes."""
+    """The header and offset of one chunk in a segment (a file shared by many small chunks)."""
 
     offset: int
     unit_start: int

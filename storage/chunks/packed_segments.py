@@ -41,7 +41,7 @@ _FILE = re.compile(r"([0-9a-f]{8})\.chunks")
 
 @dataclass(slots=True)
 class _Last:
-    """The segment that is being filled."""
+    """The open segment file to which new small chunks are appended, and its write position."""
 
     segment: int
     file: File
@@ -50,7 +50,9 @@ class _Last:
 
 
 class PackedSegments:
-    """The segment files of one chunk store. Reads are thread-safe; all other calls must be serialized.
+    """Manages a node's segments: files that each hold many small chunks.
+
+    Reads are thread-safe; all other calls must be serialized.
 
     Args:
         disk: A folder that holds only the segments.

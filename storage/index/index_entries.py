@@ -111,7 +111,9 @@ class SetExpiry:
 @FILES.message("files.expire")
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """Delete the listed versions that are due. Each is checked again, because the proposer's view may be stale.
+    """A Raft entry that deletes the listed object versions if they have expired under the bucket's rules.
+
+    Each is checked again when the entry is applied, because the proposer's view may be stale.
 
     With an empty list it only advances the bucket's clock: later writes get no timestamp before `now_ms`.
     """
@@ -199,7 +201,10 @@ class ResealVersion:
 @FILES.message("files.set-metadata")
 @dataclass(frozen=True, slots=True)
 class SetMetadata:
-    """Give an object other metadata. Refused as `precondition` if it has another ETag."""
+    """A Raft entry that replaces an object's content type and stored headers.
+
+    It is rejected as `precondition` if the object's ETag is not `etag`.
+    """
 
     bucket: str
     key: str
@@ -212,7 +217,10 @@ class SetMetadata:
 @FILES.message("files.change-upload")
 @dataclass(frozen=True, slots=True)
 class ChangeUpload:
-    """An entry about a multipart upload. It is wrapped so that only nodes that meet one import `index_uploads`."""
+    """A Raft entry that wraps an encoded change to a multipart upload, such as adding a part.
+
+    The wrapper lets a node avoid importing `storage.index.index_uploads` until it meets such an entry.
+    """
 
     bucket: str
     bucket_id: str
@@ -223,7 +231,10 @@ class ChangeUpload:
 @FILES.message("files.import-version")
 @dataclass(frozen=True, slots=True)
 class ImportVersion:
-    """Add a version from a backup, with its original number and time. Changes nothing if the key has it already."""
+    """A Raft entry that restores an object version from a backup, with its original number and time.
+
+    It changes nothing if the object already has that version.
+    """
 
     bucket: str
     bucket_id: str
@@ -307,7 +318,10 @@ class BucketSettings:
 @INDEX.message("files.imported-bucket-settings")
 @dataclass(frozen=True, slots=True)
 class ImportedSettings(BucketSettings):
-    """The settings of a bucket with versions from another mesh. Other buckets keep the record that older nodes read."""
+    """The settings of a bucket restored from a backup, with an offset that sorts new versions after restored ones.
+
+    Other buckets keep plain `BucketSettings`, which nodes on older versions can read.
+    """
 
     version_offset: int = 0  # added to log indexes, so that new versions sort after the imported ones
 

@@ -1,4 +1,4 @@
-"""Applying `ImportVersion`: versions from a backup join a bucket in any order, and each one only once.
+"""Adds object versions from a backup to a bucket's index. They may arrive in any order, and each is added once.
 
 The quota is not checked, because a bucket may have held more than its quota when it was saved.
 """

@@ -1,4 +1,4 @@
-"""Queries on an index of buckets. `index_tables` adds the entries that change it."""
+"""Read-only queries on the replicated index of buckets and objects. `storage.index.index_tables` adds writes."""
 
 from __future__ import annotations
 

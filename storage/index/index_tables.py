@@ -100,8 +100,9 @@ def _open_state(folder: Path, key: bytes) -> SqliteState:
 
 
 class _IndexPart(SqlitePart["IndexTables"]):
-    """The index's sub-state-machine, which can also import an index from an old ledger snapshot (see
-    `MigratedPart`).
+    """Plugs the object index into a Raft group's state machine.
+
+    It can also import an index from an old snapshot of the cluster state (see `MigratedPart`).
     """
 
     def check(self, payload: bytes) -> None:

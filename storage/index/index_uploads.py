@@ -58,7 +58,10 @@ UPLOADS = Codec()
 @UPLOADS.message("upload.start")
 @dataclass(frozen=True, slots=True)
 class StartUpload:
-    """Start an upload. The result is its id: the entry's index, so that ids sort by age, followed by `nonce`."""
+    """A Raft entry that starts a multipart upload.
+
+    The result is the upload's id: the entry's log index, so that ids sort by age, followed by `nonce`.
+    """
 
     key: str
     nonce: str
@@ -71,7 +74,7 @@ class StartUpload:
 @UPLOADS.message("upload.put-part")
 @dataclass(frozen=True, slots=True)
 class PutPart:
-    """Add or replace a part whose chunks are stored."""
+    """A Raft entry that adds or replaces one part of a multipart upload, after the part's data is stored."""
 
     key: str
     upload_id: str
@@ -84,7 +87,10 @@ class PutPart:
 @UPLOADS.message("upload.reseal-part")
 @dataclass(frozen=True, slots=True)
 class ResealPart:
-    """Replace a part's chunks with the same bytes under a newer key, unless it was replaced meanwhile."""
+    """A Raft entry that points one part of a multipart upload at chunks re-encrypted under a newer key.
+
+    It has no effect if the part was replaced meanwhile.
+    """
 
     key: str
     upload_id: str
@@ -96,7 +102,7 @@ class ResealPart:
 @UPLOADS.message("upload.complete")
 @dataclass(frozen=True, slots=True)
 class CompleteUpload:
-    """Store the object and delete the upload with all its parts.
+    """A Raft entry that completes a multipart upload: it creates the object, and deletes the upload and its parts.
 
     If `content` refers to the chunks of the parts, `revision` is the one at which they were read: the chunks of a part
     that was replaced since then may have been collected.
@@ -129,7 +135,7 @@ def entry_for(bucket: BucketFacts, entry: UploadEntry) -> ChangeUpload:
 
 @dataclass(frozen=True, slots=True)
 class OpenUpload:
-    """An upload that has been neither completed nor aborted."""
+    """The index record of a multipart upload that has been neither completed nor aborted."""
 
     upload_id: str
     created_ms: int
@@ -199,7 +205,7 @@ def _parts_changed() -> Refused:
 
 
 class UploadTables:
-    """The uploads of all buckets in one index. It holds no state of its own."""
+    """Reads and updates the SQLite tables of multipart uploads in one object index. It has no state of its own."""
 
     def __init__(self, state: SqliteState, index: IndexTables, buckets: Buckets, weight_max: int) -> None:
         self._state = state

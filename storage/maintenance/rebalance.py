@@ -44,7 +44,7 @@ PROPOSE_S = 10.0
 
 
 class PartitionMover:
-    """The background task that fetches the partitions that the layout moves to this node.
+    """The background task that fetches the chunks of each partition (hash range) newly assigned to this node.
 
     Args:
         me: This node.

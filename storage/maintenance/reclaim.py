@@ -36,7 +36,7 @@ MEASURE_S = 1.5
 
 
 class Reclaim:
-    """The background task that collects garbage early while disk space is low.
+    """The background task that deletes unreferenced chunks sooner than usual while disk space is low.
 
     Args:
         room_bytes: Returns the space that this node's disk still has for chunks.

@@ -44,7 +44,7 @@ FAILURES_MAX = 10
 
 
 class PersistentNames(Protocol):
-    """A short list of names that persists across daemon restarts."""
+    """Stores the list of buckets that await re-encryption, so that the work resumes after a daemon restart."""
 
     def read(self) -> Sequence[str]: ...
 

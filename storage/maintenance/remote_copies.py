@@ -28,7 +28,7 @@ OnPage = Callable[[Iterable[tuple[bytes, int]]], None]
 
 
 class RemoteStore(Protocol):
-    """The chunks at a remote. Every method may raise `FreecloudError`."""
+    """The interface to the chunk copies at an outside storage service. Every method may raise `FreecloudError`."""
 
     async def put(self, name: bytes, sealed: bytes) -> None: ...
 
@@ -41,7 +41,10 @@ class RemoteStore(Protocol):
 
 
 class Source(Protocol):
-    """The files of the mesh. Reading them may raise `FreecloudError`."""
+    """The interface for listing and reading the cluster's chunks, to copy them to an outside storage service.
+
+    Reading may raise `FreecloudError`.
+    """
 
     def is_current(self) -> bool:
         """Return False while this node is cut off, because another keeper may be working."""
@@ -59,7 +62,10 @@ class Source(Protocol):
 
 
 class RemoteCopies:
-    """Serves reads at any time, and copies and deletes chunks while `run` runs."""
+    """Maintains extra copies of chunks at one outside storage service, and reads them back.
+
+    Reads work at any time. Chunks are uploaded and deleted only while `run` is running.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The chunks that a remote holds, in 40 bytes each. A dict would take four times as much."""
+"""An in-memory table of the chunks at an outside storage service: 40 bytes each, a quarter of a dict's cost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _SHARDS = 4096
 
 
 class Inventory:
-    """Maps a chunk's name to its size and its mark: the second since which no object has needed it, or 0."""
+    """Maps the hash of each chunk at an outside storage service to its size and garbage collection mark.
+
+    The mark is the time in seconds since which no object has needed the chunk, or 0 if it is unmarked.
+    """
 
     def __init__(self) -> None:
         self._shards: dict[int, bytearray] = {}

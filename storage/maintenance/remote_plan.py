@@ -1,4 +1,6 @@
-"""The state machine that decides what a keeper does next with one remote. It does no I/O.
+"""The state machine that schedules the copying and deletion of chunks at a remote (an outside storage service).
+
+It does no I/O, and runs on a keeper: a node that holds the remote's credential.
 
 The keeper lists the remote once a day, and otherwise works from its inventory, so an idle mesh sends five requests a
 day. It scans the index for chunks that the remote lacks, and copies them in the order of the index, so that whole
@@ -79,7 +81,10 @@ class Step:
 
 
 class Backoff:
-    """Consecutive failures. Requests that were in flight together count as one."""
+    """Exponential backoff after failed requests to an outside storage service.
+
+    Requests that were in flight together count as one failure.
+    """
 
     def __init__(self) -> None:
         self.failures = 0

@@ -66,7 +66,7 @@ CLEAN_S = 600.0
 
 @dataclass(slots=True)
 class _Part:
-    """The results of one round for one untrusted node."""
+    """The chunks that one untrusted node claimed to have, accepted or had lost in one round of copying to it."""
 
     held: list[bytes] = field(default_factory=list)  # what it says it has
     given: list[bytes] = field(default_factory=list)  # what it took now

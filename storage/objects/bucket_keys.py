@@ -19,7 +19,7 @@ from storage.objects.redact import short_id
 
 @dataclass(frozen=True, slots=True)
 class BucketKey:
-    """One generation of a bucket's key."""
+    """One generation of the key that encrypts a bucket's objects. Each key rotation starts a new generation."""
 
     generation: int
     key: bytes = field(repr=False)  # 32, which no log and no traceback may hold
@@ -56,7 +56,7 @@ class BucketKeys(Protocol):
 
 
 class Keyring:
-    """Looks up bucket keys for `Files`. A missing key raises UnavailableError, so its objects never appear deleted."""
+    """Looks up buckets' encryption keys. A missing key raises UnavailableError, so objects never appear deleted."""
 
     def __init__(self, ledger: Ledger, keys: BucketKeys) -> None:
         self._ledger = ledger

@@ -1,4 +1,4 @@
-"""The headers that are stored with an object, and which of them each kind of reader gets back."""
+"""Selects the HTTP headers to store with an object, and those to return to anonymous or authenticated readers."""
 
 from __future__ import annotations
 

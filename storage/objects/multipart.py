@@ -66,7 +66,7 @@ class UploadName:
 
 @dataclass(frozen=True, slots=True)
 class Completion:
-    """A request to complete an upload."""
+    """A request to complete a multipart upload: the parts to join, and the preconditions of the write."""
 
     parts: Sequence[tuple[int, str]]  # numbers and ETags
     if_match: tuple[str, ...] = ()

@@ -41,7 +41,7 @@ class ChunkKept:
 @CHUNKS.message("chunk.taken")
 @dataclass(frozen=True, slots=True)
 class ChunkTaken:
-    """The reply that a chunk is readable, and will be durable within a minute."""
+    """The reply to a chunk write that is not yet fsynced: the copy is readable, and durable within a minute."""
 
 
 @CHUNKS.message("chunk.fetch")
@@ -59,7 +59,7 @@ class ChunkContent:
 @CHUNKS.message("chunk.ask", version=2, upgrades={1: lambda fields: [fields[0], 0]})
 @dataclass(frozen=True, slots=True)
 class AskChunks:
-    """Asks which of these chunks the receiver has, and whether its layout places them as the sender's does."""
+    """Asks a node which of the named chunks it stores, and whether it agrees on which nodes should store them."""
 
     names: tuple[bytes, ...]
     version: int
@@ -75,7 +75,10 @@ class ChunksHeld:
 @CHUNKS.message("chunk.list")
 @dataclass(frozen=True, slots=True)
 class ListChunks:
-    """Lists the receiver's chunks in these partitions. It then rejects writes to them under an older layout."""
+    """Asks a node to list the chunks that it stores in the given partitions (ranges of chunk hashes).
+
+    The node then rejects writes to those partitions from senders with an older partition-to-node layout.
+    """
 
     partitions: tuple[int, ...]  # ascending
     after: bytes  # the last name of the answer before; b"" at first
@@ -103,7 +106,7 @@ class OldestUpload:
 @CHUNKS.message("chunk.ask-debts")
 @dataclass(frozen=True, slots=True)
 class AskDebts:
-    """Asks which missing copies the receiver still has to send, and when its repairs and moves will finish."""
+    """Asks a node for its repair backlog: the chunk copies that it must still transfer, and when it will finish."""
 
 
 @CHUNKS.message("chunk.debt")

@@ -1,4 +1,4 @@
-"""Falls back to outside storage for a chunk that the nodes do not return."""
+"""Reads a chunk from an outside storage service, such as S3, if the cluster's nodes do not return it in time."""
 
 from __future__ import annotations
 

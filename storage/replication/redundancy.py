@@ -1,4 +1,4 @@
-"""Second copies of the index entries that uploads write.
+"""Ensures that the Raft entry for an uploaded object is on two nodes before the upload is acknowledged.
 
 A Raft log with two or more voters commits nothing that is on one disk only. It has a single voter for a moment after
 the second node joins, and for as long as the second node is drained. An upload therefore waits briefly for new nodes to
@@ -38,7 +38,7 @@ Log = Ledger | HostedGroup
 
 
 class Redundancy:
-    """The rule that an upload is acknowledged only when two nodes have its index entry.
+    """Delays the acknowledgement of an upload until two nodes have the Raft entry that records the object.
 
     Args:
         me: This node.

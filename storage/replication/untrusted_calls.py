@@ -29,7 +29,7 @@ class KeepForOthers:
 @CHUNKS.message("guest.names")
 @dataclass(frozen=True, slots=True)
 class Named:
-    """A list of chunk names."""
+    """The chunk names (hashes) in a request that an untrusted node look up or delete its copies."""
 
     names: tuple[bytes, ...]
 

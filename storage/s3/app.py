@@ -37,7 +37,7 @@ _TABLE = {(each.method, each.target, each.subresource, each.copies): each for ea
 
 
 class S3App:
-    """An ASGI application for HTTP scopes, with path-style addressing."""
+    """The ASGI application that serves the S3 API over HTTP, with path-style URLs (/BUCKET/KEY)."""
 
     def __init__(self, context: S3Context) -> None:
         self._context = context

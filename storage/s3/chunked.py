@@ -24,7 +24,7 @@ _TRAILER_SIGNATURE = "x-amz-trailer-signature"
 
 
 class ChunkedDecoder:
-    """Decodes one body.
+    """Incrementally decodes one S3 request body in the aws-chunked encoding, and verifies its signatures.
 
     Args:
         seed: The signature of the request, or None if the chunks are not signed.

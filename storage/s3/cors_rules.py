@@ -9,7 +9,10 @@ from mesh.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class CorsRule:
-    """Each origin and header may contain one `*`, which matches any text."""
+    """One CORS rule of a bucket: the origins, methods and headers that it allows.
+
+    Each origin and header may contain one `*`, which matches any text.
+    """
 
     origins: tuple[str, ...]
     methods: tuple[str, ...]

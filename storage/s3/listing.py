@@ -35,7 +35,7 @@ def limit_of(query: Mapping[str, str], name: str, most: int) -> int:
 
 
 class _Listing:
-    """The parameters that all three operations share, and the elements that they have in common."""
+    """The query parameters and XML response elements shared by ListObjects, ListObjectsV2 and ListObjectVersions."""
 
     def __init__(self, request: S3Request) -> None:
         self._bucket = request.bucket

@@ -27,7 +27,10 @@ _LENGTH = re.compile(r"[0-9]{1,18}")
 
 
 class PayloadVerifier:
-    """Decodes and verifies one body without I/O. Every method, and the constructor, can raise S3Error."""
+    """Decodes an S3 request body, and verifies its declared length, checksums and signatures. No I/O.
+
+    Every method, and the constructor, can raise S3Error.
+    """
 
     def __init__(self, head: RequestHead, seed: Seed | None) -> None:
         headers = head.headers
@@ -90,7 +93,9 @@ class PayloadVerifier:
 
 
 class Payload:
-    """The decoded body as a stream, to be read once. It raises S3Error instead of ending if the body is wrong.
+    """The decoded body of an S3 request, as a stream that can be read once.
+
+    If the length, a checksum or a signature is wrong, the stream raises S3Error instead of ending.
 
     If the size was declared, the last bytes are held back until the whole body is verified.
     """

@@ -67,7 +67,10 @@ def _check_path_request(head: RequestHead) -> None:
 
 
 class _Reader:
-    """One anonymous read. `head` has the bucket and the key, also if the Host header named the bucket."""
+    """Serves one unauthenticated request for an object or website page in a public bucket.
+
+    `head` has the bucket and the object key, even if the client named the bucket in the Host header.
+    """
 
     def __init__(self, context: S3Context, public: PublicBuckets, head: RequestHead, access: WebAccess) -> None:
         self._context = context

@@ -23,7 +23,7 @@ PRIVATE = WebAccess()
 
 
 class PublicBuckets(Protocol):
-    """The settings of all buckets, from this node's copy of the cluster state."""
+    """The interface to buckets' public-access and CORS settings, from this node's copy of the cluster state."""
 
     def access(self, bucket: str) -> WebAccess:
         """Return a bucket's settings. A bucket that does not exist is private."""

@@ -59,7 +59,7 @@ def _error_xml(error: S3Error) -> bytes:
 
 
 class ContentResponse(Response):
-    """An object's bytes as `read` emits them; `headers` must have their Content-Length.
+    """An S3 response that streams an object's bytes from the `read` callback. `headers` must have Content-Length.
 
     The status is sent with the first bytes, so an object that cannot be read at all gets an ordinary error response.
     """
@@ -85,7 +85,7 @@ class ContentResponse(Response):
 
 
 class SlowXmlResponse(Response):
-    """The XML document that `work` returns, with blanks before it if the work takes long.
+    """The XML response to a slow S3 operation (`work`). It sends whitespace meanwhile, to keep the client waiting.
 
     Work that ends within `BLANK_EVERY_S` gets an ordinary response, with the right status and with the headers that
     it added to `self.headers`. After that the status is 200, and a failure is an `<Error>` body, as in S3.

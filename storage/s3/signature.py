@@ -77,7 +77,7 @@ class Authenticated:
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """The parts of a V4 signature, before they are verified."""
+    """The fields of an AWS Signature V4 as parsed from a request, before they are verified."""
 
     access_key_id: str
     scope: str

@@ -52,7 +52,7 @@ def open_privately(url: str) -> bool:
 
 
 class Redirect(ThreadingHTTPServer):
-    """A loopback server that redirects this user's requests for `url` to the target."""
+    """A loopback HTTP server that redirects a browser to a secret link, only if it runs as the same OS user."""
 
     timeout = POLL_S
 

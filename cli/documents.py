@@ -63,7 +63,7 @@ class Completion(TypedDict):
 
 
 class Finding(TypedDict):
-    """The result of one check."""
+    """The result of one `freecloud doctor` check of a node."""
 
     ok: bool  # whether the check passed
     text: str  # what was found
@@ -71,13 +71,13 @@ class Finding(TypedDict):
 
 
 class Findings(TypedDict):
-    """The results of all checks."""
+    """The results of all diagnostic checks of a node."""
 
     findings: list[Finding]  # local checks first
 
 
 class ServiceUnit(TypedDict):
-    """A systemd unit that was not installed."""
+    """A preview of the systemd unit file that would run the node."""
 
     path: str  # where it would be installed
     text: str  # content of the unit file
@@ -127,7 +127,7 @@ Action = Literal["upload", "download", "replace", "remove"]
 
 
 class SyncStep(TypedDict):
-    """One change made by a sync."""
+    """One change made while syncing a local folder with a bucket."""
 
     action: Action  # the change
     key: str  # object key
@@ -169,7 +169,7 @@ class BackupExtract(TypedDict):
 
 
 class BackupArchive(TypedDict):
-    """An archive in a folder or under a prefix, as its name describes it."""
+    """A backup archive in a folder or under an S3 prefix, with the facts that its file name gives."""
 
     name: str  # Its file name
     location: str  # Its path or URL
@@ -181,7 +181,7 @@ class BackupArchive(TypedDict):
 
 
 class BackupArchives(TypedDict):
-    """The archives in a folder or under a prefix."""
+    """The backup archives in a folder or under an S3 prefix."""
 
     archives: list[BackupArchive]  # Oldest first
 
@@ -203,7 +203,7 @@ class Imported(TypedDict):
 
 
 class MigrationStep(TypedDict):
-    """One migration file."""
+    """One SQL migration file that was applied, or that a dry run would apply."""
 
     name: str  # file name
     checksum: str  # SHA-256 of its text, which must not change once applied

@@ -1,4 +1,4 @@
-"""Text about versions and feature levels, for `status` and `nodes list`.
+"""Formats nodes' software versions and feature levels (compatibility numbers), for `status` and `nodes list`.
 
 A daemon of an older version sends no feature levels, so every field is optional here.
 """

@@ -1,4 +1,4 @@
-"""The section for apps with their releases, sources and secrets, and for the settings that need apps or buckets."""
+"""Backs up and restores apps with their releases, sources and secrets, and the settings that need apps or buckets."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ class Writer:
 
 @dataclass(frozen=True, slots=True)
 class SectionWriter:
-    """The part of a `Writer` that one section uses."""
+    """Adds entries to a backup archive under one section name, such as `apps` or `files`."""
 
     writer: Writer
     section: str
@@ -81,7 +81,10 @@ class SectionWriter:
 
 
 class Reader:
-    """Read an archive once. Everything that it returns is authenticated. Raises as `Decryptor`."""
+    """Decrypts a backup archive and yields its entries, in a single pass.
+
+    Everything that it returns is authenticated. It raises the same errors as `Decryptor`.
+    """
 
     def __init__(self, source: BinaryIO, passphrase: Callable[[], str]) -> None:
         self._decryptor = Decryptor(source, passphrase)

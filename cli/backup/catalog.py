@@ -1,4 +1,4 @@
-"""The archives in a folder or under a prefix, known by their names alone, because their content is encrypted."""
+"""Identifies the backup archives in a folder or S3 prefix by file name, because their content is encrypted."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ Its entries, in order:
     check        {table, name, owner}: validates a check
     foreign_key  {table, name, owner}: validates a foreign key
     end          ends the database
-    pins         {pins}: the holders of each pinned shard
+    pins         {pins}: the nodes or servers that store each pinned shard
 
 Roles and databases have their plain names. Other names are written as in SQL.
 """

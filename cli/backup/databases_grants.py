@@ -67,7 +67,7 @@ class Grant:
 
 
 class Access:
-    """The owners and privileges in one snapshot.
+    """Reads a SQL database's object owners and privileges, and generates the statements that restore them.
 
     Attributes:
         statements: For a superuser to run, who grants in the owner's name.

@@ -1,4 +1,4 @@
-"""The empty file that identifies a schedule's folder, so that a run notices a missing or different disk.
+"""An empty marker file in the destination folder of scheduled backups, to detect a missing or different disk.
 
 Device numbers and file system ids can change with a reboot or a new mount, but a file stays with its disk.
 """

@@ -73,7 +73,7 @@ class ArchiveKey:
 
 
 class Encryptor:
-    """Write the header, then turn a stream of bytes into frames."""
+    """Writes a backup archive's header, and then its content as compressed and encrypted frames."""
 
     def __init__(self, write: Callable[[bytes], object], key: ArchiveKey) -> None:
         self._write = write
@@ -104,7 +104,7 @@ class Encryptor:
 
 
 class Decryptor:
-    """Check the header and the passphrase, then yield the authenticated content of each frame.
+    """Checks a backup archive's header and passphrase, then yields its decrypted, authenticated content.
 
     Raises:
         FreecloudError: With the code "backup.not-an-archive", "backup.wrong-passphrase", "backup.truncated",

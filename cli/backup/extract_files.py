@@ -69,7 +69,7 @@ def write_folder(entries: Iterator[Entry], wanted: Wanted, folder: Path, warn: C
 
 
 class _Search:
-    """Finds the wanted objects, and remembers their neighbours for the error if there are none."""
+    """Finds a requested file or folder in a backup archive, and collects nearby names for a "not found" error."""
 
     def __init__(self, wanted: Wanted, *, is_folder: bool) -> None:
         self._wanted, self._is_folder = wanted, is_folder

@@ -1,4 +1,4 @@
-"""Selects the statements of one table from those of its database.
+"""Selects the SQL statements that recreate one table from the backup of its whole database.
 
 The result loads into an empty database, and also into the original one after the table was dropped. Schemas,
 extensions, enums, sequences and functions that the table needs are therefore created only where they are missing.

@@ -1,4 +1,4 @@
-"""Requests and entry kinds that saving and restoring files share."""
+"""The daemon API helpers and archive entry types shared by the backup and the restore of buckets."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ NAMES_SHOWN = 5
 
 
 class _Incomplete(FreecloudError):
-    """The entry of a version that was replaced or deleted while it was being saved."""
+    """Raised for an object that is truncated in the archive, because it was replaced or deleted during the backup."""
 
 
 def check_target(context: Context, *, resuming: bool) -> None:
@@ -161,7 +161,10 @@ class _Restorer:
 
 
 class _Request(io.RawIOBase):
-    """The body of an import: a line of JSON, then an entry's body. Raises `_Incomplete` if that is too short."""
+    """The HTTP request body that restores one object version: a line of JSON, then its bytes from the archive.
+
+    Reading raises `_Incomplete` if the archive has fewer bytes than expected.
+    """
 
     def __init__(self, line: bytes, body: BinaryIO, body_bytes: int, restorer: _Restorer) -> None:
         self._line = io.BytesIO(line)

@@ -1,4 +1,4 @@
-"""Saving buckets and objects while clients change them.
+"""Writes buckets and objects to a backup archive, while clients may still be changing them.
 
 Each version is saved as it was at some moment during the backup. A download is pinned to the ETag that was listed and
 resumes after a broken connection, so its bytes cannot come from two uploads.
@@ -33,7 +33,7 @@ GONE = ("precondition", "object.missing", "version.missing", "bucket.missing")
 
 
 class _Superseded(Exception):
-    """The version that was being read no longer exists."""
+    """Raised when an object version is replaced or deleted while the backup is reading it."""
 
 
 def save(archive: SectionWriter, context: Context) -> Counts:

@@ -1,4 +1,4 @@
-"""The places that an archive is written to and read from."""
+"""The places that a backup archive is written to and read from, such as a file or a standard stream."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Location(Protocol):
 
 
 class Directory(Protocol):
-    """A folder, or a prefix in a bucket."""
+    """The interface to a place that holds backup archives: a local folder, or a prefix in an S3 bucket."""
 
     @property
     def name(self) -> str: ...
@@ -217,7 +217,7 @@ class File:
 
 
 class Stream:
-    """Standard output or standard input."""
+    """The backup location `-`, which writes an archive to stdout or reads one from stdin."""
 
     name = "-"
 

@@ -1,4 +1,4 @@
-"""Create, verify and restore an archive. The commands and the schedule's child process call these."""
+"""Creates, verifies and restores backup archives, for both the CLI commands and scheduled backups."""
 
 from __future__ import annotations
 

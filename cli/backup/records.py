@@ -1,4 +1,4 @@
-"""Moves records of the cluster state between the daemon and the `settings` and `apps` sections."""
+"""Exports cluster state records, such as secrets and tokens, from the daemon for a backup, and restores them."""
 
 from __future__ import annotations
 

@@ -66,7 +66,11 @@ class Prefix:
 
 
 class SourcePrefix(Prefix):
-    """A prefix to read from. It also finds the archives that were written below BUCKET/BUCKET/; see `s3_endpoints`."""
+    """An S3 key prefix from which backup archives are read.
+
+    It also finds archives that were written below BUCKET/BUCKET/ because the endpoint URL included the bucket's name;
+    see `storage.backends.s3_endpoints`.
+    """
 
     def __init__(self, access: Access, prefix: str) -> None:
         super().__init__(access, prefix)

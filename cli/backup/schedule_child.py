@@ -32,7 +32,7 @@ WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
 
 @dataclass(frozen=True, slots=True)
 class Previous:
-    """The archives of the last successful run and of the last complete one."""
+    """The archive names of the last successful scheduled backup, and of the last one that omitted nothing."""
 
     name: str = ""
     last_complete: str = ""
@@ -157,7 +157,7 @@ def _cause(error: Exception) -> str:
 
 
 class _Watched:
-    """A location that reports its progress to the daemon, which ends a child that makes none."""
+    """Wraps a scheduled backup's destination to report progress to the daemon, which stops a backup that stalls."""
 
     def __init__(self, location: Location, before_finishing: Callable[[], None]) -> None:
         self.name = location.name

@@ -1,4 +1,4 @@
-"""The sections of a backup, and the interface that each one implements."""
+"""The sections of a backup archive (settings, databases, files, apps), and their save and restore interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The section for the vault, API tokens and attached servers. Databases follow it, because their grants name servers.
+"""Backs up and restores the credential vault, API tokens and the settings of attached PostgreSQL servers.
+
+This section of the archive precedes the databases, because their grants name those servers.
 
 Secrets are in the `apps` section, so that they are of the same instant as the releases that name them.
 """

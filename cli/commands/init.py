@@ -1,4 +1,7 @@
-"""`freecloud init`: write the app.yaml that `freecloud deploy` would choose. It asks a node if one is running."""
+"""`freecloud init`: detect the app in a folder, and write the app.yaml that `freecloud deploy` would choose.
+
+If a node is running, the command also checks whether the app is already deployed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads a destination's URL, token and headers without putting secrets on the command line. Errors quote no input."""
+"""Reads the URL, token and headers of a telemetry endpoint without putting secrets on the command line.
+
+Errors quote no input.
+"""
 
 from __future__ import annotations
 

@@ -26,7 +26,10 @@ _ALLOWED = re.compile(
 
 
 class TerminalFilter:
-    """Filters one stream, whose pieces may end inside a character or a sequence."""
+    """Removes unsafe terminal escape sequences from the output of a command on an untrusted node.
+
+    The output may arrive in pieces that end inside a character or an escape sequence.
+    """
 
     def __init__(self) -> None:
         self._decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")

@@ -1,4 +1,4 @@
-"""Backups of an attached PostgreSQL database, and restores into one: find what only one of the two engines has."""
+"""Finds the features that only PostgreSQL or only freecloud's SQL engine has, so dumps can move between the two."""
 
 # ruff: noqa: S608 - the queries are assembled from constants
 

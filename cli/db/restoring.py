@@ -1,6 +1,6 @@
 """Run the statements of a backup in one transaction, so that a failure leaves the database as it was.
 
-A transaction on sharded tables must fit their buffer, so a backup with many such rows is committed in batches.
+A transaction on sharded tables has a size limit, so a backup with many such rows is committed in batches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Cut the input of a COPY into batches of whole rows, so that each commit fits the buffer of the sharded tables."""
+"""Splits COPY input for sharded tables into batches of whole rows, to be committed separately.
+
+Each commit must fit the bounded buffer that holds changes until the nodes that store the shards have them.
+"""
 
 from __future__ import annotations
 

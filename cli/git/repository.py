@@ -31,7 +31,7 @@ _ESCAPES = {"n": "\n", "t": "\t", "b": "\b", "\n": ""}
 
 
 class Repository(NamedTuple):
-    """The folders of one work tree."""
+    """The paths of a git checkout: its top folder, its git directory, and the one that linked work trees share."""
 
     top: Path
     git_dir: Path

@@ -1,4 +1,4 @@
-"""The request that stores secrets of one app."""
+"""Sends an app's secret environment variables to the daemon, which stores or only validates them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The node's record of an app, and the checks that keep a deploy from replacing its project or its database."""
+"""Looks up a deployed app, so that a deploy neither overwrites another project's app nor switches its database."""
 
 from __future__ import annotations
 

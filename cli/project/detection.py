@@ -1,4 +1,4 @@
-"""Detection of the app in a local folder, and the report of what was chosen."""
+"""Infers an app's manifest from the files in a local folder, and prints the settings that were chosen."""
 
 from __future__ import annotations
 

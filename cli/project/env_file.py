@@ -33,7 +33,7 @@ _ESCAPES = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", '"': '"', "'": "'", "$"
 
 
 class EnvFile(NamedTuple):
-    """The variables of one file."""
+    """The variables parsed from one `.env` file, and the parser's warnings."""
 
     values: dict[str, str]
     warnings: list[str]

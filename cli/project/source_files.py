@@ -38,14 +38,14 @@ REPLACE_LINK = "replace the link with a copy, or add it to .gitignore"
 
 
 class SourceFile(NamedTuple):
-    """One file to upload."""
+    """One file of an app's source that a deploy uploads."""
 
     path: Path  # below the source folder, as the user sees it
     real: Path  # the same file without symbolic links
 
 
 class Selection(NamedTuple):
-    """The files to upload, and what the user should know about the choice."""
+    """The source files that a deploy uploads, and warnings for the user about that selection."""
 
     files: list[SourceFile]
     warnings: list[str]
@@ -91,7 +91,7 @@ class _Folder(NamedTuple):
 
 
 class _Walk:
-    """One pass over a source folder."""
+    """Walks an app's source folder to find the files that a deploy uploads, skipping ignored ones."""
 
     def __init__(self, source: Path, project: Path, ignores: Ignores, depth_max: int | None) -> None:
         self._top = _Folder(source, source.resolve(), ignores, ())
@@ -166,7 +166,10 @@ class _Walk:
 
 
 class _Boundary(NamedTuple):
-    """The folder that links must stay in. A link in a downloaded project must not upload the user's other files."""
+    """The folder outside which symbolic links in an app's source may not point.
+
+    It keeps a link in a downloaded project from making a deploy upload the user's other files.
+    """
 
     top: Path
     ignores: Ignores

@@ -1,4 +1,4 @@
-"""The steps of a login that ask or tell the user something. `auth login` and `Connector` share them."""
+"""The prompts and messages of a login at a hosting provider, for `auth login` and commands that offer a login."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Offers to let this node decrypt a provider's login, so that it can wake a new sleeping node for visitors."""
+"""After `nodes add`, offers to let the local node decrypt the user's login at the hosting provider.
+
+The provider may stop the new node when it is idle. With the login, the local node can notice that a visitor has started
+it again, and reconnect to it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`freecloud vault rotate`, and the rotation that `freecloud vault unlock` catches up on."""
+"""`freecloud vault rotate`: replace stored hosting provider tokens. `vault unlock` also replaces overdue ones."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ PROVIDER_FILES = {"vercel": ("vercel.json",), "netlify": ("netlify.toml", "_redi
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """The inputs of a deploy, as the user named them."""
+    """The folder, manifest and environment variables of a static site to deploy to a hosting provider."""
 
     folder: Path
     manifest_path: Path | None

@@ -1,4 +1,4 @@
-"""Selection of the files that a static site publishes: at most those that a node would serve."""
+"""Selects a static site's files to upload to a provider, leaving out any that freecloud's own server would hide."""
 
 from __future__ import annotations
 

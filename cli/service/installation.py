@@ -1,4 +1,4 @@
-"""Installing, starting and removing the unit. A failed installation puts back what ran before."""
+"""Installs, starts and removes the node's systemd unit. A failed installation restores what ran before."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ POLL_S = 0.2
 
 
 class Service:
-    """One unit, and the private environment file beside it."""
+    """Installs and removes the systemd unit that runs a node, and the private environment file beside it."""
 
     def __init__(self, manager: Manager, name: str) -> None:
         self.manager = manager

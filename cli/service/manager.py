@@ -29,7 +29,7 @@ def require_systemd() -> None:
 
 
 class Manager:
-    """One service manager.
+    """Controls the system's or the user's systemd instance, through `systemctl` and related commands.
 
     Args:
         user: Whether it is this user's, and not the system's.

@@ -1,4 +1,4 @@
-"""The processes of one state directory: a daemon that runs outside the service, and the shims that supervise apps."""
+"""Finds a node's processes: a daemon that was started outside systemd, and the supervisor processes of its apps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The settings of a new unit: those of the installed unit, then the running daemon's, then this command's."""
+"""Merges the daemon settings for a new systemd unit.
+
+The command's options override the running daemon's settings, which override those of the installed unit.
+"""
 
 from __future__ import annotations
 

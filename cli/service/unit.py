@@ -26,7 +26,7 @@ PERMANENT_FAILURES = (EXIT_STATUS[Kind.USAGE], EXIT_STATUS[Kind.REFUSED], EXIT_E
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The settings that a unit passes to the daemon."""
+    """The flags, environment variables and passphrase file that a systemd unit passes to the daemon."""
 
     flags: Mapping[str, str] = field(default_factory=dict)  # by the names of the daemon's settings, and "home"
     environment: Mapping[str, str] = field(default_factory=dict)

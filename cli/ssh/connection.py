@@ -98,7 +98,7 @@ def ssh_command(destination: str, *, port: int | None, identity: str | None, con
 
 
 class Connection:
-    """The running session. Its errors name the destination."""
+    """An open SSH session that runs installation steps on a remote machine. Its errors name that machine."""
 
     def __init__(self, process: subprocess.Popen[bytes], destination: str) -> None:
         assert process.stdin is not None and process.stdout is not None and process.stderr is not None

@@ -1,4 +1,4 @@
-"""The other machine's platform: which wheels run there, and how to download the ones that this machine lacks."""
+"""Determines which Python wheels run on a machine that is added over SSH, and downloads those missing locally."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LEGACY_MANYLINUX = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 
 @dataclass(frozen=True, slots=True)
 class Platform:
-    """A CPython on Linux."""
+    """A Linux machine's CPython version, ABI, architecture and libc, which determine the wheels that it can run."""
 
     minor: int  # 11 for Python 3.11
     abi: str  # such as cp311, or cp313t without the GIL

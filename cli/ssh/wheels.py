@@ -1,4 +1,7 @@
-"""Wheels made from the files of this installation, so that neither a checkout nor a package index is needed."""
+"""Repacks the locally installed freecloud and its dependencies as wheels, to install them over SSH.
+
+This needs neither a source checkout nor a package index.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ _EXTRA = re.compile(r"""extra\s*==\s*['"]([^'"]+)['"]""")
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """A distribution that can be written as a wheel."""
+    """A locally installed Python package and its files, to be repacked as a wheel for a remote machine."""
 
     name: str
     version: str

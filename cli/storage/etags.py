@@ -20,7 +20,7 @@ GUESSES_MAX = 3
 
 
 class Checksum:
-    """A running checksum that is compared with one ETag."""
+    """Hashes a file's bytes incrementally, to check them against a stored object's ETag."""
 
     def __init__(self, etag: str, size_bytes: int) -> None:
         found = ETAG.fullmatch(etag)

@@ -11,7 +11,7 @@ from mesh.errors import UsageError
 
 
 class Excludes:
-    """The patterns as they apply to one folder.
+    """Matches the paths in a transferred folder against the user's gitignore-style `--exclude` patterns.
 
     Args:
         names: The folder's names, as typed and as in the bucket. A pattern may begin with one, or with `./`,

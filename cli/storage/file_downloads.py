@@ -33,10 +33,10 @@ READABLE_BY_OTHERS = 0o044
 
 
 class Downloads:
-    """The downloads of one command, to paths below one folder.
+    """Downloads objects into one local folder tree, and restores their permissions and modification times.
 
     Args:
-        markers: The folder markers among the objects, by local path.
+        markers: The empty objects that represent folders, by local path.
     """
 
     def __init__(self, store: ObjectStore, top: Path, markers: Mapping[Path, StoredObject]) -> None:

@@ -1,4 +1,4 @@
-"""The files and folders below a local folder, and the name under which that folder is stored."""
+"""Scans a local folder for an upload or sync, and determines the folder's name in the bucket."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _BROKEN_LINK = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 @dataclass(slots=True)
 class Tree:
-    """The result of a scan. Every path begins with the top folder as the user typed it."""
+    """The files and subfolders found in a local folder. Every path begins with that folder as the user typed it."""
 
     files: dict[Path, os.stat_result] = field(default_factory=dict)  # a link to a file counts as that file
     folders: dict[Path, os.stat_result] = field(default_factory=dict)  # those that could be read, parents first

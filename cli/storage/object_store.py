@@ -26,7 +26,7 @@ FOLDER_TYPE = "application/x-directory"
 
 
 class ObjectStore:
-    """One bucket, seen through a daemon that may be too old to store metadata."""
+    """The CLI's client for the objects of one bucket. It tolerates daemons too old to store file modes and times."""
 
     def __init__(self, client: Client, bucket: str) -> None:
         self.client = client

@@ -86,7 +86,10 @@ def try_each(
 
 
 class _Work(Generic[Item, Result]):
-    """The state that the threads share. They never print, because an abandoned thread must not hold a stream's lock."""
+    """The work queue, progress and results shared by the threads of a parallel file operation.
+
+    The threads never print, because one that is abandoned after Ctrl-C must not hold an output stream's lock.
+    """
 
     def __init__(self, items: Sequence[Item], act: Callable[[Item, Reached], Result], sizes: Sequence[int]) -> None:
         self.is_given_up = False
@@ -147,7 +150,7 @@ class _Work(Generic[Item, Result]):
 
 
 class _Line:
-    """The progress line. It is shown only on a terminal, at a limited rate."""
+    """The progress line of a parallel file operation. It is shown only on a terminal, at a limited rate."""
 
     def __init__(self, text: Callable[[], str]) -> None:
         self.patience_s = SHOWN_EVERY_S if sys.stderr.isatty() else None

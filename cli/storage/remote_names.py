@@ -1,4 +1,4 @@
-"""The route and the variable that the `storage remote` commands share."""
+"""Constants of the `storage remote` commands: their API path, and the environment variable for the credential."""
 
 PATH = "/v1/remotes"
 SECRET = "FREECLOUD_REMOTE_SECRET"

@@ -1,6 +1,8 @@
-"""`freecloud storage remote remove`: restore what only the remote has, stop using it, and delete its chunks if asked.
+"""`freecloud storage remote remove`: stop keeping copies of chunks at an outside storage service.
 
-The vault entry goes last, so an interrupted deletion can be finished by running the command again.
+The command first copies back the chunks that only that service has, and deletes the data there if asked.
+
+The stored credential is removed last, so an interrupted deletion can be finished by running the command again.
 """
 
 from __future__ import annotations

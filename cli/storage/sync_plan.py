@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Sync:
-    """The two sides of one sync."""
+    """The local folder and the bucket prefix that one `storage sync` compares, with its options and results."""
 
     store: ObjectStore
     folder: Path
@@ -42,7 +42,7 @@ class Sync:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One change to a file, a folder or an object."""
+    """One change that `storage sync` plans for a local file, a local folder or an object in the bucket."""
 
     action: Action
     key: str
@@ -59,7 +59,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class DownPlan:
-    """The steps of `sync --down`, and the paths that they concern."""
+    """The planned changes that make a local folder match a bucket (`sync --down`), and the local paths involved."""
 
     steps: list[Step]
     tree: Tree  # the local folder as it is now

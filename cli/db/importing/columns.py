@@ -1,4 +1,4 @@
-"""Chooses each column's type and spelling from all of its values, and refuses to guess between two readings."""
+"""Infers each CSV column's SQL type and number or date format from all its values, and rejects ambiguous ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def plain_name(text: str) -> str:
 
 
 class Column:
-    """One column of the file, and the ways in which all of its values so far can be read.
+    """Infers one CSV column's SQL type and format, by tracking which formats fit all of its values so far.
 
     Args:
         known_type: The type of the table's column, or "" if the table is new.

@@ -1,4 +1,4 @@
-"""Reads the file twice, first to choose types and then to copy it, and changes the database in one transaction."""
+"""`freecloud db import`: reads a CSV file once to infer column types, and again to load it in one transaction."""
 
 from __future__ import annotations
 

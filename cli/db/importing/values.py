@@ -1,4 +1,4 @@
-"""Converts numbers and dates from the spellings of spreadsheets to PostgreSQL's. None means another kind of value."""
+"""Converts spreadsheet numbers and dates to PostgreSQL's formats. A parser returns None for text of another type."""
 
 from __future__ import annotations
 

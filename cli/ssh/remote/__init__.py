@@ -1,4 +1,4 @@
-"""The code that runs on the other machine before freecloud is installed there.
+"""The code that `freecloud nodes add --ssh` runs on the target machine before freecloud is installed there.
 
 These modules may import only the standard library and each other, with `from cli.ssh.remote.MODULE import NAME`.
 """

@@ -1,4 +1,4 @@
-"""Serves the requests of `cli.ssh.connection` on stdin. Each public method of `Agent` is one step."""
+"""Runs on a machine that is added over SSH, and performs the installation steps that the CLI requests on stdin."""
 
 from __future__ import annotations
 

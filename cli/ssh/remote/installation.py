@@ -1,4 +1,4 @@
-"""A virtual environment that is built beside the one in use, and then takes its place."""
+"""Installs freecloud on the SSH target, in a new virtual environment that then replaces the one in use."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DEFAULT_HOME = '[ -n "${{FREECLOUD_HOME-}}" ] || [ "$(id -u)" != {uid} ] || expo
 
 
 class Installation:
-    """The folder with freecloud's code: the system's for root, and otherwise the user's."""
+    """Installs or upgrades freecloud's code on the SSH target: in /opt for root, and otherwise in ~/.local."""
 
     def __init__(self) -> None:
         is_root = os.geteuid() == 0

@@ -1,4 +1,4 @@
-"""The node on the other machine: finding its state directory, stopping its daemon, and starting it again."""
+"""Manages the node on a machine that is added over SSH: finds its state directory, stops it and starts it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,10 @@ def default_home() -> Path:
 
 
 class Node:
-    """One state directory. `node.json` in the installation remembers how its daemon was last started."""
+    """Finds, stops and starts the freecloud daemon on a machine that is added over SSH.
+
+    `node.json` in the installation folder records how the daemon was last started.
+    """
 
     def __init__(self, installation: Installation, home: str | None) -> None:
         self._installation = installation

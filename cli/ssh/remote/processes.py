@@ -1,4 +1,4 @@
-"""Child processes on the other machine, and the error that goes back through the session."""
+"""Runs commands on a machine that is added over SSH, and defines the error that is sent back to the CLI."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ COMMAND_S = 1200.0
 
 
 class Failure(Exception):
-    """A step failed. The fields are those of `FreecloudError`."""
+    """The error of a failed installation step on the SSH target, sent to the CLI with `FreecloudError`'s fields."""
 
     def __init__(self, what: str, *, why: str = "", hint: str = "", code: str = "ssh.failed") -> None:
         super().__init__(what)

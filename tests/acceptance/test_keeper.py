@@ -42,7 +42,11 @@ def children_of(node: Daemon) -> list[int]:
     for listing in Path(f"/proc/{node.pid}/task").glob("*/children"):
         with suppress(FileNotFoundError, ProcessLookupError):
             pids = listing.read_text().split()
-            found += [int(pid) for pid in pids if b"daemon.keeper.child" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+            found += [
+                int(pid)
+                for pid in pids
+                if b"daemon.providers.keeper.child" in Path(f"/proc/{pid}/cmdline").read_bytes()
+            ]
     return found
 
 

@@ -17,4 +17,6 @@ def command_line(pid: int) -> bytes:
 
 def export_process(daemon_pid: int) -> int:
     """Return the process id, or 0 if none is running."""
-    return next((pid for pid in descendants(daemon_pid)[1:] if b"daemon.export.child" in command_line(pid)), 0)
+    return next(
+        (pid for pid in descendants(daemon_pid)[1:] if b"daemon.monitoring.export.child" in command_line(pid)), 0
+    )

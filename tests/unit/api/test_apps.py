@@ -38,6 +38,7 @@ async def test_a_node_that_died_while_it_installed_has_nobody_wait(state: Member
         ),
         views=SimpleNamespace(view=lambda: {THERE: view}),
         peers=SimpleNamespace(silent_s=lambda node_id: 0.0),
+        runner=None,
         sleep=SimpleNamespace(status=lambda node_id: None),
     )
     assert _is_preparing(cast(Services, cast(Any, services)), "web", 1) is prepares

@@ -52,7 +52,7 @@ class Runs:
         return away
 
     def alerts(self) -> list[tuple[str, str]]:
-        runner, seen = Runner(SimpleNamespace(identity=SimpleNamespace(node_id="n"))), Observation()
+        runner, seen = Runner(SimpleNamespace(identity=SimpleNamespace(node_id="n")), None), Observation()
         runner._record = lambda: self.record
         rules.check_backup(seen, runner.problem())
         return [(each.code, each.summary) for each in seen.found.values()]

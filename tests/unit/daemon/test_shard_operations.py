@@ -75,7 +75,7 @@ def mesh(monkeypatch: pytest.MonkeyPatch) -> Mesh:
 async def test_the_overview_shows_sizes_and_which_holders_answer(mesh: Mesh) -> None:
     silent = mesh.world.valid(1)[0]
     mesh.world.holders[silent].is_mute = True
-    found = await overview(mesh.services, mesh.services.shards)
+    found = await overview(mesh.services.shards)
     assert found is not None and sum(one.shards for one in found.holders) == 3 * len(found.shards)
     assert [(one.name, one.detail, one.rows) for one in found.holders if one.state != "ok"] == [
         (silent, "no route", None)

@@ -275,7 +275,7 @@ async def test_what_is_about_a_session_stays_with_it(tmp_path: Path) -> None:
     for key in ("1", "1, 2"):
         functions += " | ".join(f"pg_{lock}{mode}({key})" for lock in locks for mode in ("", "_shared")) + "\n"
     texts = [f"SELECT {call}" for line in functions.strip().splitlines() for call in line.split("|")]
-    texts += ["SELECT * FROM t FOR UPDATE", "DELETE FROM t WHERE CURRENT OF c"]
+    texts += ["SELECT * FROM t FOR UPDATE", "DELETE FROM t WHERE CURRENT OF c", "SELECT * FROM t_id_seq"]
     texts += [f"SELECT * FROM {name}" for name in sorted(TABLES_OF_THE_SESSION)]
     spoken_of: set[str] = set()
     for text in texts:

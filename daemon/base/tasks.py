@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 
 import trio
@@ -84,12 +84,25 @@ class BackgroundTasks:
 
     def _report(self, name: str, errors: list[BaseException], restarts: bool) -> None:
         for error in errors:
-            frames = "".join(traceback.format_tb(error.__traceback__))
-            logger.error("Traceback of the background task %r:\n%s%s", name, frames, _describe(error))
+            logger.error("Traceback of the background task %r:\n%s", name, _format(error))
         text = f"the background task {name!r} failed with {_describe(errors[0])}"
         text += ", and restarts automatically" if restarts else ""
         self._failures[name] = trio.current_time(), text
         self._note("task.failed", text)
+
+
+def warnings_of(feature: str, read: Callable[[], Iterable[str]]) -> list[str]:
+    """Return a feature's warnings. The fault that ended its task must not also break `status`, which reports it."""
+    try:
+        return list(read())
+    except Exception as error:
+        return [f"cannot check the state of {feature}: {_describe(error)}"]
+
+
+def _format(error: BaseException, causes: int = 3) -> str:
+    text = "".join(traceback.format_tb(error.__traceback__)) + _describe(error)
+    cause = error.__cause__ or error.__context__
+    return f"{text}\nCaused by:\n{_format(cause, causes - 1)}" if cause and causes else text
 
 
 def _describe(error: BaseException) -> str:

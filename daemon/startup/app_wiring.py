@@ -217,7 +217,7 @@ class AppServices:
         self._mesh.refusals.ask_reached(self._database.limits_reached)
         nursery.start_soon(StoreMaintenance(self._mesh.store).run)
         nursery.start_soon(self._headroom.watch, self._mesh.ledger)
-        nursery.start_soon(self._mesh.refusals.watch)
+        self._mesh.tasks.start("refusal events", self._mesh.refusals.watch)
 
     # --- apps -----------------------------------------------------------------------------------------------
 

@@ -116,12 +116,12 @@ class Node:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_signals)
             await nursery.start(self._tasks.run)
-            await nursery.start(webrtc.run)
+            self._tasks.start("WebRTC", webrtc.run)
             nursery.start_soon(Journal(self._events, self._home.daemon_log).run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             await self._start_ledger(nursery)
             self._reach_out()
-            self._follow_addresses(nursery)
+            self._follow_addresses()
             if not self._registration.is_unsure:
                 await nursery.start(self._gossip.run, self._listeners.gossip)
             serving = await self._prepare_serving()
@@ -359,12 +359,12 @@ class Node:
         assert mesh is not None, "the first entry makes the mesh"
         self._mesh_id = mesh.mesh_id
 
-    def _follow_addresses(self, nursery: trio.Nursery) -> None:
+    def _follow_addresses(self) -> None:
         listen, known = self._listeners.addresses["mesh"], self._belongs.members if self._belongs else ()
         self._tasks.start(
             "LAN discovery", partial(self._ledger_sync.search_lan, self._config, self._mesh_id, listen, known)
         )
-        nursery.start_soon(watch_addresses, self._config, self._home, self._stop_with)
+        self._tasks.start("address watch", partial(watch_addresses, self._config, self._home, self._stop_with))
 
     def _reach_out(self) -> None:
         """Dial the voters, which register this boot or report that the node was removed.

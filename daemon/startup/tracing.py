@@ -26,9 +26,11 @@ async def follow_destinations(api: Api) -> None:
         services.ingress.set_tracer(IngressTracer(sampler, exports.add_spans))
         services.database.set_tracing(exports.add_spans)
         api.tracer = ApiTracer(Sampler(random.Random()), exports.add_spans)
-        while exports.wants("traces"):
-            sampler.rate = exports.sample_rate
-            await wait(inf)
-        services.ingress.set_tracer(None)
-        services.database.set_tracing(None)
-        api.tracer = None
+        try:
+            while exports.wants("traces"):
+                sampler.rate = exports.sample_rate
+                await wait(inf)
+        finally:
+            services.ingress.set_tracer(None)
+            services.database.set_tracing(None)
+            api.tracer = None

@@ -35,7 +35,7 @@ ROLE = f"app_{WORKER}"
 TASKS = {
     *("alerts", "autoscaling", "backups", "domains", "keeper", "metrics", "replica events", "shards", "sleep"),
     *("CDN", "CDN purge process", "export process", "export destinations", "tracing"),
-    *("remote copies", "remote reports", "remote settings"),
+    *("remote copies", "remote reports", "remote settings", "refusal events", "WebRTC"),
 }
 
 

@@ -16,6 +16,7 @@ from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_summary
+from daemon.base.tasks import warnings_of
 from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import living_in, observed, state_of
 from daemon.cluster.membership import LIED
@@ -241,16 +242,18 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(services.tasks.warnings())
     found.extend(_node_warnings(services))
     found.extend(hosted_warnings(state, services.ledger.quorum().voters))
-    found.extend(sleep_warnings(state, services.sleep))
-    found.extend(services.keeper.warnings())
+    found.extend(warnings_of("sleeping nodes", lambda: sleep_warnings(state, services.sleep)))
+    found.extend(warnings_of("provider logins", services.keeper.warnings))
     found.extend(restore_warnings(state))
-    found.extend(services.backups.warnings())
-    found.extend([*services.exports.warnings(), *services.cdn.warnings(), *services.remotes.warnings()])
+    found.extend(warnings_of("backups", services.backups.warnings))
+    found.extend(warnings_of("telemetry", services.exports.warnings))
+    found.extend(warnings_of("CDNs", services.cdn.warnings))
+    found.extend(warnings_of("remotes", services.remotes.warnings))
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:
         found.append(f"the SQL database is unavailable on this node: its process exited ({trouble})")
-    found.extend(services.shards.warnings())
+    found.extend(warnings_of("shards", services.shards.warnings))
     found.extend(services.headroom.warnings())
     if why := services.ledger.lacking():
         what = "the SQL database" if state.stored_parts[SQL_PART].wanted else "the object index"

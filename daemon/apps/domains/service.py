@@ -87,6 +87,7 @@ class Domains:
 
     async def run(self) -> None:
         """Follow the ledger until cancelled."""
+        self._is_ordering = False
         async with trio.open_nursery() as nursery, self._ledger.watch() as changes:
             self.started.set()  # the waiting task runs only after the next line
             facts = self._refresh()

@@ -50,6 +50,7 @@ class UntrustedApi:
         linked: Callable[[], int],
         stop: Callable[[], None],
         is_hosted: bool = False,
+        task_warnings: Callable[[], list[str]] = list,
     ) -> None:
         self._node_id = node_id
         self._known = known
@@ -60,6 +61,7 @@ class UntrustedApi:
         self._linked = linked
         self._stop = stop
         self._is_hosted = is_hosted
+        self._task_warnings = task_warnings
         self._started_at = trio.current_time()
         self.addresses: Addresses = {"mesh": address, "http": "", "ingress": "", "sql": ""}
 
@@ -102,6 +104,7 @@ class UntrustedApi:
         if self._is_hosted:
             holds = "it runs apps and stores no files" if linked else "no trusted node is connected to it"
         warnings = [f"this node is untrusted: {holds}", *self._headroom.warnings(), *self._apps.warnings()]
+        warnings += self._task_warnings()
         problems = self._apps.confinement.report.problems if self._apps.confinement else ()
         return {
             "node": {

@@ -17,6 +17,7 @@ import trio
 from consensus.ledger.boot import next_boot
 from consensus.log.disk import RealDisk
 from daemon.base.clock import wall_ms
+from daemon.base.tasks import BackgroundTasks
 from daemon.cluster.fencing import beside_another, removed
 from daemon.cluster.joining import identity_of
 from daemon.cluster.membership import MeshFile, save_mesh_file, trusted_peers
@@ -136,8 +137,10 @@ class UntrustedNode:
             await nursery.start(self._apps.run)
             await nursery.start(self._peers.run, [trio_listener(self._listeners.mesh)])
             nursery.start_soon(self._keep_links)
-            nursery.start_soon(self._refusals.watch)
-            nursery.start_soon(_trim_heap)
+            tasks = BackgroundTasks(self._events.add)
+            await nursery.start(tasks.run)
+            tasks.start("refusal events", self._refusals.watch)
+            tasks.start("heap trimming", _trim_heap)
             api = UntrustedApi(
                 self.identity.node_id,
                 self._known,
@@ -149,6 +152,7 @@ class UntrustedNode:
                 linked=lambda: len(self._peers.linked()),
                 stop=self._stop.set,
                 is_hosted=self._config.hosted,
+                task_warnings=tasks.warnings,
             )
             gateway = self._gateway = await self._start_gateway(nursery, api.addresses)
             await nursery.start(serve_asgi, api, [trio_listener(self._listeners.unix)])
@@ -158,7 +162,7 @@ class UntrustedNode:
             notices += gateway_notices(self._config, api.addresses)
             self._ready.tell(self.identity.node_id, api.addresses, notices)
             if self._idle is not None:
-                nursery.start_soon(self._idle.run)
+                tasks.start("sleep", self._idle.run)
             await self._stop.wait()
             await self._apps.leave(self._leaving if self._failure is None else ShutdownReason.FENCED)
             if gateway is not None:

@@ -111,7 +111,6 @@ class Manager:
         self._kept: dict[str, _Kept] = {}
         self._ending: list[_Kept] = []
         self._reports: dict[str, tuple[object, RemoteProgress]] = {}  # with the keeper and revision that each is of
-        self.refresh()
         core.tasks.start("remote settings", self._follow)
         core.tasks.start("remote reports", self._poll)
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import trio
+
 from mesh.dataclass import dataclass
 from mesh.link.priorities import Priority
 from mesh.names import Role
@@ -66,11 +68,13 @@ class RemoteService:
         self._groups = groups
         self._copies = copies
         self._manager: Manager | None = None
+        self._started = trio.Event()  # the chunk store runs by then
         server.register(REPORT, self._report)
         server.register(FETCH, self._fetch)
 
     async def run(self) -> None:
         core = self._core
+        self._started.set()
         while not self.is_used():
             await core.pulse.wait_after(core.pulse.count)
         self.manager()
@@ -84,13 +88,16 @@ class RemoteService:
             from daemon.files.remotes.manager import Manager
 
             self._manager = Manager(self._core, self._files, self._groups, self._copies)
+            self._manager.refresh()
         return self._manager
 
     def warnings(self) -> list[str]:
         return self._manager.warnings() if self._manager else []
 
     async def _report(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
+        await self._started.wait()
         return await self.manager().serve_report(request, caller.deadline)
 
     async def _fetch(self, caller: Caller, request: RemoteRequest) -> RemoteAnswer:
+        await self._started.wait()
         return await self.manager().serve_fetch(request, caller.deadline)

@@ -47,7 +47,6 @@ class Exporter:
         self._trace_keys: list[str] = []
         self._process = ExportProcess(self._on_progress, self._on_end)
         self._configure()
-        self.refresh()
         core.tasks.start("export process", self._process.run)
         core.tasks.start("export destinations", self._follow)
 

@@ -73,6 +73,7 @@ class Exports:
             from daemon.monitoring.export.exporter import Exporter
 
             self.loaded = Exporter(self._core, self, self._read_sample)
+            self.loaded.refresh()
         return self.loaded
 
     def wants(self, signal: str) -> bool:

@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 import trio
 
-from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks
+from daemon.base.tasks import RESTART_MAX_S, STABLE_S, BackgroundTasks, warnings_of
 from mesh.errors import DamagedError, FencedError
 from mesh.rpc.failures import leaves_of
 
@@ -65,3 +65,8 @@ async def test_fencing_and_damage_stop_the_node(error):
             tasks.start("metrics", lambda: fail(ExceptionGroup("both", [ValueError(), error])))
             await trio.sleep(60)
     assert leaves_of(raised.value) == [error]
+
+
+def test_a_feature_that_cannot_list_its_warnings_becomes_a_warning():
+    [warning] = warnings_of("backups", lambda: {}["record"])
+    assert warning.startswith("cannot check the state of backups: KeyError at ")

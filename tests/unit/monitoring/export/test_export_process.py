@@ -53,7 +53,9 @@ async def exporting(
     with trio.fail_after(120):
         async with trio.open_nursery() as nursery:
             await nursery.start(services.tasks.run)
-            yield Exporter(services, SimpleNamespace(), None), services.events
+            exporter = Exporter(services, SimpleNamespace(), None)
+            exporter.refresh()
+            yield exporter, services.events
             nursery.cancel_scope.cancel()
 
 

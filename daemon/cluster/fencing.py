@@ -166,7 +166,7 @@ async def register(
     """Register this boot in the cluster state, retrying until there is a quorum.
 
     Raises:
-        StartOver: The state directory is an old copy, so its Raft state must be moved aside.
+        ResyncRequired: The state directory is an old copy, so its Raft state must be moved aside.
         FencedError: Another copy of the state directory is running, or the node was removed.
     """
     while True:

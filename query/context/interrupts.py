@@ -197,7 +197,7 @@ def call_briefly(function: Callable[..., T], arguments: Sequence[object], second
     """Call a function with a CPU budget. There is none outside the main thread, where no other session waits.
 
     Raises:
-        NotBrief: The call takes longer.
+        CpuBudgetExceeded: The call takes longer.
     """
     check()
     if threading.current_thread() is not threading.main_thread():

@@ -80,7 +80,7 @@ class StoreModel:
         return result
 
     def _fill_some(self, filling: IndexBackfill) -> None:
-        """What `Upkeep` does, with so few rows at a time that other entries come in between."""
+        """What `StoreMaintenance` does, with so few rows at a time that other entries come in between."""
         assert self._state is not None
         known, after = self._filled
         index = filling.first()

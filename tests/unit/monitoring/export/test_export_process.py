@@ -113,7 +113,7 @@ def test_a_process_that_cannot_start_is_retried_with_backoff_and_gets_a_warning(
                 await trio.sleep(1)
             assert len(events.kept()) == 8  # after 0, 0.5, 1.5, 3.5, 7.5, 15.5, 31.5 and 63.5 s
             (warning,) = exporter.warnings()
-            assert "traces to otlp has been failing for 1 min: the export process cannot be started" in warning
+            assert "traces to otlp has been failing for 1 min: the export process failed: it cannot be" in warning
 
     async def refuse(*_: object, **__: object) -> None:
         raise OSError(12, "Cannot allocate memory")

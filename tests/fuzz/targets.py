@@ -547,7 +547,7 @@ TARGETS = (
         web.body,
         (*web.BODIES, *web.BRACKETS),
         web.BODY_WORDS,
-        {"daemon/api/body.py": "json_of check_query"},
+        {"daemon/web/validation.py": "schema strings_of decode_base64"},
         0.2,
     ),
     Target(

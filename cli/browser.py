@@ -52,7 +52,7 @@ def open_privately(url: str) -> bool:
 
 
 class Redirect(ThreadingHTTPServer):
-    """A loopback HTTP server that redirects a browser to a secret link, only if it runs as the same OS user."""
+    """A loopback HTTP server that redirects the user's browser to a secret link, and refuses other non-root users."""
 
     timeout = POLL_S
 

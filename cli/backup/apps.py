@@ -1,4 +1,4 @@
-"""Backs up and restores apps with their releases, sources and secrets, and the settings that need apps or buckets."""
+"""Backs up and restores apps (releases, source code and secrets), and settings that refer to an app or a bucket."""
 
 from __future__ import annotations
 

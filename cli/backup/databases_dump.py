@@ -1,4 +1,4 @@
-"""One SQL database, read from a snapshot and written as entries of a backup."""
+"""Reads one SQL database from a consistent snapshot, and writes it into a backup archive."""
 
 # ruff: noqa: S608 - the queries are assembled from constants and from names that the database has quoted
 
@@ -45,7 +45,10 @@ LARGE_BATCH_BYTES = 2 * 1024 * 1024
 
 
 class DatabaseDump(Dump):
-    """Dumps one database for a backup. It reads no view and evaluates no check, so no user code runs as superuser."""
+    """Writes one SQL database into a backup archive.
+
+    It queries no view and evaluates no CHECK constraint, because that would run users' code as the superuser.
+    """
 
     def __init__(self, ask: Ask, name: str, archive: SectionWriter, context: Context) -> None:
         super().__init__(ask)

@@ -70,7 +70,7 @@ class Access:
     """Reads a SQL database's object owners and privileges, and generates the statements that restore them.
 
     Attributes:
-        statements: For a superuser to run, who grants in the owner's name.
+        statements: The SQL for a superuser to run. Its grants are recorded as made by each object's owner.
         owners: The owner of each relation.
     """
 

@@ -1,4 +1,4 @@
-"""`backup restore --no-apps`: leaves out whatever would run an app or act on an outside service."""
+"""Filters a backup for a practice restore (`--no-apps`), so that no app runs and no outside service is affected."""
 
 from __future__ import annotations
 

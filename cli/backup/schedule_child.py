@@ -32,7 +32,10 @@ WARNINGS_MAX, WARNING_CHARS_MAX = 5, 300
 
 @dataclass(frozen=True, slots=True)
 class Previous:
-    """The archive names of the last successful scheduled backup, and of the last one that omitted nothing."""
+    """The names of two earlier scheduled backups, used to decide which old archives to delete.
+
+    `name` is the last successful backup, and `last_complete` is the last one that left no data out.
+    """
 
     name: str = ""
     last_complete: str = ""

@@ -2,7 +2,7 @@
 
 This section of the archive precedes the databases, because their grants name those servers.
 
-Secrets are in the `apps` section, so that they are of the same instant as the releases that name them.
+Secrets are in the `apps` section, so that they are read at the same moment as the app releases that use them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Looking at stdin without consuming it, so that `apps exec` takes a script's input only if the command reads it."""
+"""Peeks at stdin without consuming it.
+
+When a shell script calls `apps exec`, the script thus keeps its input unless the remote command actually reads it.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The client's side of an `apps exec` session. The protocol is described in daemon/api/apps/exec_websocket.py.
 
 One thread reads the connection and one reads stdin, so a blocked stdout never keeps pings from being answered. The
-main thread writes the output. The window bounds what can wait between them.
+main thread writes the output. Flow control limits the data that is queued between the threads.
 """
 
 from __future__ import annotations

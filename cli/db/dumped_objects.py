@@ -1,6 +1,6 @@
-"""The statements of a backup for extensions, enums, functions and triggers.
+"""Generates the SQL that recreates a database's extensions, enums, functions and triggers in a dump.
 
-Of a PostgreSQL server's objects, the queries select those that this project's engine can also have.
+When it dumps a real PostgreSQL server, it includes only the objects that freecloud's SQL engine also supports.
 """
 
 # ruff: noqa: S608 - the queries are assembled from constants

@@ -36,7 +36,10 @@ def _ends_in_escape(line: bytes) -> bool:
 
 
 class Batches:
-    """Splits COPY rows into batches, counting the bytes that the open transaction wrote to all sharded tables."""
+    """Splits COPY rows into separately committed batches, because a transaction on sharded tables has a size limit.
+
+    The byte count carries over from one table to the next, until the next commit.
+    """
 
     def __init__(self) -> None:
         self._used = 0

@@ -178,7 +178,10 @@ def get(node: Node) -> str:
 
 
 class Load:
-    """Sends about twenty requests a second to the surviving nodes in turn, without retries, and counts the results."""
+    """Sends HTTP requests to the demo's app in the background, and counts the results to show the effect of failover.
+
+    It sends about twenty a second, through each surviving node in turn, without retries.
+    """
 
     def __init__(self, nodes: list[Node]) -> None:
         self._nodes = nodes

@@ -142,7 +142,7 @@ def load_data_set(nodes: Sequence[Node], data: DataSet) -> int:
 
 
 class Visitors:
-    """Continuously inserts single rows through each node, and records which inserts were acknowledged."""
+    """Simulated users who keep inserting rows through each node, to check that failover loses no acknowledged row."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:
         self._nodes = nodes

@@ -31,7 +31,7 @@ _ESCAPES = {"n": "\n", "t": "\t", "b": "\b", "\n": ""}
 
 
 class Repository(NamedTuple):
-    """The paths of a git checkout: its top folder, its git directory, and the one that linked work trees share."""
+    """The paths of a git checkout: its top folder, its git directory, and the git directory shared by all worktrees."""
 
     top: Path
     git_dir: Path

@@ -1,4 +1,4 @@
-"""The manifest on the user's disk: finding it, renaming its app, and looking at `database:` and `install:`."""
+"""Finds a project's app.yaml, changes the app name in it, and inspects its `database:` and `install:` keys."""
 
 from __future__ import annotations
 

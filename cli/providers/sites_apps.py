@@ -1,4 +1,7 @@
-"""The part of `freecloud apps` that deals with sites at providers. It loads no provider's client until it needs one."""
+"""The part of `freecloud apps` that handles static sites published at hosting providers, such as Vercel.
+
+A provider's API client is imported only when it is needed.
+"""
 
 from __future__ import annotations
 

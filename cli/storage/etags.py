@@ -44,7 +44,7 @@ class Checksum:
 
 
 class _Parts:
-    """The checksum of a multipart upload whose parts, except the last, have one size."""
+    """Computes the ETag checksum that a file would have after an S3 multipart upload with a given part size."""
 
     def __init__(self, part_bytes: int) -> None:
         self._part_bytes = self._left = part_bytes

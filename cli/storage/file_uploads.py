@@ -1,7 +1,7 @@
 """Maps the files and subfolders of a local folder to objects in a bucket, and uploads them.
 
-A folder gets a marker, an empty object whose key ends in a slash, only if it is empty or has an unusual mode. A marker
-that exists stays up to date for as long as its folder exists, so that a folder that is opened again is restored open.
+A folder gets a marker, an empty object whose key ends in a slash, only if it is empty or has unusual permissions. An
+existing marker is updated even if the permissions return to normal, so that a download does not restore the old ones.
 """
 
 from __future__ import annotations

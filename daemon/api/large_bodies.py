@@ -23,7 +23,10 @@ WAITING_A_PLACE = 32
 
 
 class LargeBodies:
-    """The slots for reading large request bodies, one semaphore per API token. The local owner is exempt."""
+    """Limits how many large request bodies each API token may send at once, to bound the memory that buffers them.
+
+    The node's owner, on the unix socket, is exempt.
+    """
 
     def __init__(self, limits: NodeLimits) -> None:
         self.limits = limits
@@ -41,7 +44,7 @@ class LargeBodies:
 
 
 class BodySlot:
-    """Context manager for reading one request body. A large body takes a slot, which is released on exit."""
+    """A context manager that counts one request against its API token's limit of concurrent large request bodies."""
 
     def __init__(self, bodies: LargeBodies, principal: Principal) -> None:
         self._bodies = bodies

@@ -11,7 +11,9 @@ from mesh.errors import ExhaustedError
 
 
 class Streams:
-    """Counts open streamed responses. The local owner is exempt, so that the daemon can always be stopped.
+    """Limits how many streamed responses, such as followed logs, each API token may have open at once.
+
+    The node's owner, on the unix socket, is exempt, so that the daemon can always be stopped.
 
     Args:
         token_max: The limit for each token, and for each object that is downloaded through share links.

@@ -1,4 +1,4 @@
-"""A span for each authenticated API request that carries a sampled `traceparent`.
+"""Records a tracing span for each authenticated API request whose `traceparent` header is marked as sampled.
 
 The span is named by the route's template, so it holds no name of a bucket or an object. Requests for files and for SQL
 get attributes that say so.

@@ -33,7 +33,10 @@ RETRY_AFTER_S = 2.0
 
 
 class RaftStatePath(Enum):
-    """The paths in the state directory that move to lost+found before a resync. The node's identity is not moved."""
+    """The files and folders of a node's Raft state, which are moved to lost+found if that state is invalid.
+
+    The node keeps its identity, and fetches the state again from its peers.
+    """
 
     LOG = "log"
     SNAPSHOTS = "snapshots"

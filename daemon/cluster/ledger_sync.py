@@ -45,7 +45,10 @@ from mesh.transports.kinds import Transport
 
 
 class LedgerSync:
-    """Updates links, gossip and the mesh file from the cluster state, and learns members' addresses from gossip."""
+    """Keeps this node's connections, gossip and saved member list in step with the ledger (the Raft cluster state).
+
+    It also learns the members' current addresses from gossip.
+    """
 
     def __init__(
         self,

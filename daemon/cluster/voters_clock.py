@@ -15,7 +15,7 @@ from mesh.peers.peers import Peers
 
 
 class VotersClock:
-    """Queries the Raft voters' wall clocks for a time that a majority of them has reached."""
+    """A wall clock that one fast machine cannot advance: the latest time that a majority of Raft voters has reached."""
 
     def __init__(self, me: NodeId, ledger: Ledger, peers: Peers, wall_ms: Callable[[], int]) -> None:
         self._me = me

@@ -1,3 +1,3 @@
-"""The module that `nodes add --ssh` of any version imports to test an installation."""
+"""Keeps the old name `daemon.node` importable, because `nodes add --ssh` imports it to test a new installation."""
 
 from daemon.startup.node import Node as Node

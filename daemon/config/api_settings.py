@@ -1,6 +1,7 @@
 """A node's settings for the host names and the TLS certificate of its API and its S3 port.
 
-A restart keeps the API's address, so it also keeps these when they came from a flag or a variable. `off` clears one.
+Like the API's address, a value given by flag or environment variable is saved for later starts. The value `off` clears
+a saved setting.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ RENEW_BEFORE_S = 30 * 86_400
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate for browsers, with its key."""
+    """The TLS certificate that this node's API presents to browsers, with its private key."""
 
     chain_pem: str
     key_pem: str = field(repr=False)

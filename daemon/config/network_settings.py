@@ -1,6 +1,7 @@
 """A node's settings for reaching other networks: its public URL, WebRTC, discovery on the LAN and timing.
 
-A restart keeps those that came from a flag or a variable, as it keeps the node's addresses. `off` clears one.
+Like the node's addresses, a value given by flag or environment variable is saved for later starts. The value `off`
+clears a saved setting.
 """
 
 from __future__ import annotations

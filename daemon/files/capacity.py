@@ -1,4 +1,4 @@
-"""Refuses an upload early if the mesh cannot have room for it."""
+"""Rejects a large upload before it starts if its announced size exceeds the mesh's estimated free space."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ Choose = Callable[[Sequence[Workspace]], Workspace]
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """The owner of a credential, as its provider reports it."""
+    """The account and workspace that a hosting provider's token logs in to, as the provider reports them."""
 
     account: str
     workspace: str  # its id; empty if the provider lists none

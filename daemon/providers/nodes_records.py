@@ -21,7 +21,7 @@ LOCK_WAIT_S = 630.0
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The workspace (team or organization) at a hosting provider in which a login creates and finds services."""
+    """The workspace (team or organization) at a hosting provider that owns the containers created with a login."""
 
     workspace: str
     label: str

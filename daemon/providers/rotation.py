@@ -1,4 +1,7 @@
-"""Rotating a stored credential: the provider calls and vault writes around `scheduler.providers.rotation`."""
+"""Replaces a hosting provider's stored API token with a new one.
+
+It makes the provider calls and vault writes for the state machine in `scheduler.providers.rotation`.
+"""
 
 from __future__ import annotations
 

@@ -23,8 +23,8 @@ class UnlockedKey:
     Args:
         header: Returns the vault's current header.
         note: Records an event, as (kind, text).
-        changed: Called when the key is lent or forgotten.
-        clocks: The time is over when any of them says so. A paused virtual machine may advance only its wall clock.
+        changed: Called when the key is stored or forgotten.
+        clocks: The key expires when any of these passes its deadline. A paused VM may advance only its wall clock.
     """
 
     def __init__(

@@ -20,7 +20,7 @@ CAN_CREATE = "BEGIN; CREATE SCHEMA freecloud_attach_check; ROLLBACK"
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The result of a successful test login to an external PostgreSQL server: its version, and any warnings."""
+    """An external PostgreSQL server that passed the login check of `db attach`: its version, and any warnings."""
 
     version: str
     warnings: tuple[str, ...]

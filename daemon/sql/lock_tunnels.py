@@ -56,7 +56,10 @@ RECEIVED_BYTES_MAX = 64 * 1024
 @CARRIED.message("locks.carried")
 @dataclass(frozen=True, slots=True)
 class Carried:
-    """A length-prefixed SQL lock message between a follower and the leader, with its sender's applied Raft index."""
+    """The envelope that carries a SQL lock message between a follower and the leader, length-prefixed on the wire.
+
+    It includes the sender's applied Raft index, which the receiver must reach before it delivers the message.
+    """
 
     applied: int  # by its sender
     payload: bytes

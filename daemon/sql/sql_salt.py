@@ -25,7 +25,7 @@ RETRY_S = 60.0
 
 
 class SqlSalt:
-    """Reads and stores the mesh-wide secret for mock SCRAM salts.
+    """Manages the mesh-wide secret for the fake SCRAM salts that hide from a client whether a SQL role exists.
 
     Args:
         own: The fallback value until a joining node has received the cluster state.

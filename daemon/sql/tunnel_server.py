@@ -62,7 +62,10 @@ def user_in(packet: bytes) -> str:
 
 
 class _Session:
-    """The connection to the local SQL port for one tunnelled client. It records the PostgreSQL cancel key at login."""
+    """A connection to this node's SQL port on behalf of an app on an untrusted node.
+
+    It records the PostgreSQL cancel key at login, so that later cancel requests can be matched to this session.
+    """
 
     def __init__(self) -> None:
         self.key = b""

@@ -44,7 +44,7 @@ class _Grant:
 
 @dataclass(frozen=True, slots=True)
 class Temporary:
-    """A sign-in that could not be stored in the cluster state. It is valid at this node only."""
+    """A browser's dashboard sign-in that is valid only at this node, because storing it through Raft failed."""
 
     record: ApiToken
     may_store: bool  # False if it may have been stored already: storing it again could undo a revocation

@@ -26,7 +26,10 @@ class _Tick:
 
 
 class ExclusiveLease:
-    """Tracks this node's last contact with the leader, which starts the lease of its exclusive replicas."""
+    """The lease that lets this node run exclusive replicas, which must never run on two nodes at once.
+
+    Each contact with the Raft leader renews it.
+    """
 
     def __init__(self) -> None:
         self._last: _Tick | None = None

@@ -53,7 +53,10 @@ class Stepper:
 
 
 class PressureGauge:
-    """Measures the CPU and memory pressure of healthy replicas that serve requests, ignoring startup CPU time."""
+    """Measures the CPU and memory use ("pressure") of local replicas, so that load balancers can avoid busy ones.
+
+    It covers only healthy replicas that serve requests, and ignores the CPU time of their startup.
+    """
 
     def __init__(self) -> None:
         self._meter = UsageMeter()

@@ -18,7 +18,10 @@ class RetryFacts(NamedTuple):
 
 
 class RestartDelay:
-    """Delays the restarts of one replica. A change of its secrets ends the long delay of a failed app early."""
+    """Waits before an app replica is restarted: for the usual backoff, or much longer if the app has never worked.
+
+    The longer wait ends early if the app's secrets change, because that may have fixed it.
+    """
 
     def __init__(self, facts: Callable[[], RetryFacts]) -> None:
         self._facts = facts

@@ -1,4 +1,4 @@
-"""Tracks a replica's failed starts, decides when they are the release's fault, and words its report. Pure.
+"""Tracks an app replica's failed starts, decides whether its release is at fault, and writes its status text. No I/O.
 
 The leader sees only the report's health and 120 characters of detail. A replica that has concluded that its release
 cannot start therefore begins every detail with `CANNOT_START` until it is healthy, so the leader cannot miss it.
@@ -23,7 +23,7 @@ metrics port early, or answers 404 while it loads, is busy meanwhile."""
 
 
 class StartRecord:
-    """The failures of one replica since it was last healthy.
+    """Tracks an app replica's failures since it was last healthy, to decide whether its release cannot start at all.
 
     Args:
         fails_fast: Whether the manifest allows ending its rollout before the deadline.

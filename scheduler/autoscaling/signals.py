@@ -55,7 +55,10 @@ class Reading:
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The time windows of the autoscaling rule. A cooldown below one minute shortens them."""
+    """The autoscaler's intervals for reporting load, averaging it and scaling down.
+
+    They are shorter for an app whose `cooldown` setting is below one minute.
+    """
 
     report_s: float
     burst_s: float
@@ -118,7 +121,7 @@ class Average:
 
 
 class RecentMaximum:
-    """The highest number within a sliding period. It keeps only numbers that can still become the highest."""
+    """A sliding-window maximum of recommended replica counts, which keeps an app from scaling down in a brief lull."""
 
     def __init__(self) -> None:
         self._falling: deque[tuple[float, int]] = deque()

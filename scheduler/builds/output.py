@@ -29,7 +29,7 @@ _NOISE = re.compile(
 
 
 class BuildLog(RotatedLog):
-    """A replica's log, opened for one build."""
+    """Writes the output of an app's build to a replica's log, with secrets and URL credentials masked."""
 
     def __init__(self, path: Path, allowance: NodeAppLimits) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -20,7 +20,7 @@ ASK_S_MAX = 10.0
 
 @dataclass(frozen=True, slots=True)
 class NodeInstallation:
-    """A Node.js that is not on the sandbox's default PATH."""
+    """A Node.js installation outside the sandbox's default PATH, with the paths that apps need in order to run it."""
 
     programs: tuple[tuple[str, Path], ...] = ()  # by name
     readable: tuple[Path, ...] = ()

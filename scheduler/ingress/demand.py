@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Demand(NamedTuple):
-    """One app's request counts and total response wait during one interval, as input for autoscaling."""
+    """One app's load in one interval, for autoscaling: request counts, and the total time spent awaiting responses."""
 
     waiting_s: float = 0.0  # the time that all of them together waited for a response, including held ones
     refused: int = 0  # answered with 503 because the app was busy

@@ -99,7 +99,10 @@ class IngressFastPath:
 
 
 class FastPathRequest:
-    """A request on the ingress fast path, until its response arrives or the connection's task takes it over."""
+    """A simple GET request that is proxied to a local replica by callbacks alone, to save the cost of waking a task.
+
+    If anything unusual happens, the task of the client's connection takes the request over.
+    """
 
     __slots__ = (
         "_client",

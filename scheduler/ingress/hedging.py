@@ -1,4 +1,6 @@
-"""Hedged requests: also send a request to a second replica once that replica would usually have responded.
+"""Hedged requests: if a replica is slow to respond, the proxy sends the same request to a second replica.
+
+The proxy first waits for as long as that second replica usually takes to respond.
 
 Without hedging, one slow replica out of three delays a third of the requests until the balancer learns that it is slow,
 and one in a hundred after that. The first replica to begin responding wins. Connecting is part of the race, because a

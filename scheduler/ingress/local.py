@@ -72,7 +72,10 @@ class LoopbackStream(SocketByteStream):
 
 
 class ReplicaStream(ReactorStream):
-    """A connection to a local replica, like `LoopbackStream`, that the HTTP server's reactor polls."""
+    """A loopback connection to an app replica, polled by the HTTP server's own event loop (the reactor).
+
+    It acknowledges received data immediately, to avoid TCP's delayed-ACK stall.
+    """
 
     __slots__ = ("_on_closed",)
 

@@ -82,7 +82,7 @@ class Pause:
 
 @dataclass(frozen=True, slots=True)
 class FirstFailure:
-    """The first replica of a rollout that could not start. The fault may be its node's or the release's."""
+    """The first replica that failed to start during a rollout, and why. Its node or the new release may be at fault."""
 
     assignment: Assignment
     cause: str
@@ -250,7 +250,7 @@ def condition_of(view: ClusterView, assignment: Assignment) -> Condition:
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """A replica's assignment and condition, whether it runs the current release, and whether it must move."""
+    """The planner's view of one app replica: its node, its health, and whether it is outdated or must move."""
 
     assignment: Assignment
     condition: Condition

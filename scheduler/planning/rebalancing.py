@@ -56,7 +56,7 @@ class _Backoff:
 
 
 class _Ages(Generic[K]):
-    """Tracks how long each key has been continuously present across planning passes."""
+    """Tracks how long each node, app or replica has been in a given state, such as healthy, to time replica moves."""
 
     def __init__(self) -> None:
         self.since: dict[K, float] = {}

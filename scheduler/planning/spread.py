@@ -1,4 +1,4 @@
-"""Recognises an app whose replicas all run on one node, and a move that spreads an app's replicas.
+"""Detects whether an app's replicas are all on one node, and whether a replica is being moved to spread them out.
 
 `scheduler.planning.rebalancing` starts and ends the moves.
 """

@@ -32,7 +32,7 @@ class Capacity:
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """The lowest limits among this process's control groups and their ancestors. None means that there is no limit."""
+    """This process's CPU and memory limits: the lowest among its cgroups and their ancestors, or None if unlimited."""
 
     cpus: float | None = None
     memory_bytes: int | None = None

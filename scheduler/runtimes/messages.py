@@ -145,7 +145,7 @@ class TunnelTo:
 @RUNTIME.message("runner.round")
 @dataclass(frozen=True, slots=True)
 class TunnelRound:
-    """The header of an ingress tunnel that the receiver must forward to a replica on `node`."""
+    """Asks an intermediate node to relay proxied HTTP traffic to a replica, as a way round a missing direct link."""
 
     node: NodeId
     to: TunnelTo

@@ -35,9 +35,10 @@ FATAL_WITHIN_S = 3.0
 
 
 class OomKills:
-    """Counts the processes of one run that were killed for lack of memory.
+    """Counts the processes of a running app that were killed for lack of memory.
 
-    The kernel's counter is read when the shim is awake anyway, so an idle app causes no further wake-ups.
+    The kernel's counter is read only when the app's supervisor process is awake anyway, so an idle app causes no
+    wake-ups.
 
     Args:
         cgroups: The run's control groups, version 1 or 2. They may be reused, with a counter above zero.

@@ -25,7 +25,7 @@ READ_BYTES = 256 << 10
 
 
 class Compressed:
-    """The gzip copy of a file. It stays in the cache, and counts against its limit, while it has readers."""
+    """A cached gzip copy of a static file. While a response is reading it, it cannot be evicted to free cache space."""
 
     def __init__(self, content: bytearray) -> None:
         self.content = content

@@ -40,7 +40,7 @@ class _Follower(NamedTuple):
 
 
 class OutputRelay:
-    """Relays the output of a release's install, build and release commands.
+    """Streams the output of an app's install, build and release commands to the client that is deploying it.
 
     Args:
         nursery: Runs the tasks that follow the logs.

@@ -111,7 +111,7 @@ def _document(version: Version, content: bytes | None) -> ExportedVersion:
 
 
 class _Body:
-    """A request's body, read in parts of known lengths."""
+    """A buffered reader for the request that imports an object version: a JSON line, the content, then its MD5."""
 
     def __init__(self, pieces: AsyncIterable[bytes]) -> None:
         self._pieces = aiter(pieces)

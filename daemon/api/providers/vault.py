@@ -1,4 +1,4 @@
-"""The credential vault: store what clients have encrypted, and hold the key while the vault is unlocked.
+"""Routes for the credential vault: they store credentials that clients have encrypted, and lock or unlock the vault.
 
 The vault's format is imported on first use, so that a node without a vault does not load it.
 """

@@ -1,4 +1,4 @@
-"""The part of autoscaling that every trusted node loads. It loads the rest when an app first autoscales."""
+"""The entry point for autoscaling on a trusted node. It imports the implementation when an app first autoscales."""
 
 from __future__ import annotations
 

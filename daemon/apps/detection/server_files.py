@@ -1,4 +1,4 @@
-"""Recognition of server-side code and data in a folder that looks like a static site."""
+"""Finds server-side code or data in a folder that looks like a static site, so that it is not published by mistake."""
 
 from __future__ import annotations
 

@@ -33,7 +33,10 @@ CHALLENGE_CHARACTERS_MAX = 512
 
 
 class Issuer:
-    """Orders a certificate by ACME, once the attempt has been recorded in the cluster state."""
+    """Obtains an HTTPS certificate for an app's domain by ACME, and stores it or the failure in the cluster state.
+
+    The caller must first record the attempt in the cluster state.
+    """
 
     def __init__(self, ledger: Ledger, sealed: SealedSecrets, certificates: Certificates) -> None:
         self._ledger = ledger

@@ -40,7 +40,7 @@ CERTIFICATES_MAX = 500
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """The certificate authority, and how to talk to it."""
+    """The settings for an ACME certificate authority: its directory URL, a contact email, and a CA bundle to trust."""
 
     directory: str
     email: str = ""

@@ -1,4 +1,4 @@
-"""The part of scheduled backups that every trusted node loads. It loads the rest when the mesh has a schedule."""
+"""The entry point for scheduled backups on a trusted node. It imports the implementation once a schedule exists."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ BACKUP = Codec(Limits(total_bytes_max=128 * 1024, text_bytes_max=96 * 1024))
 @BACKUP.message("backup.check")
 @dataclass(frozen=True, slots=True)
 class Check:
-    """An RPC request that a node test whether it can write to a backup schedule's destination.
+    """An RPC that asks a node to check that it can write to the destination of scheduled backups.
 
     The reply has the same type. Its `schedule` field then names the marker file, if any, that identifies the
     destination folder.

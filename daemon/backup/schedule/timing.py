@@ -36,7 +36,10 @@ class Step:
 
 
 class Timer:
-    """Decides when this node claims a backup run or marks one as failed. It is not stepped during a local backup."""
+    """Decides when this node starts a scheduled backup, and when it marks an unfinished backup as failed.
+
+    `step` is not called while this node is making a backup.
+    """
 
     def __init__(self, me: str, started_ms: int) -> None:
         self._me, self._started_ms = me, started_ms

@@ -37,7 +37,7 @@ RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR = 0x10, 0x100
 
 
 class AddressChanged(FailedError):
-    """Ends a run of the node, so that the next one listens at the machine's new address."""
+    """Raised when the machine's IP address has changed, so that the node restarts and listens on the new address."""
 
 
 def replacement(old: Interface, present: Sequence[Interface]) -> Interface | None:

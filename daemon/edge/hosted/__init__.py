@@ -1,4 +1,4 @@
-"""Hosted nodes: untrusted members in a provider's container, which start from two environment variables."""
+"""Hosted nodes: untrusted members that run in a hosting provider's container, configured by environment variables."""
 
 IDENTITY = "FREECLOUD_IDENTITY"
 MEMBERS = "FREECLOUD_MEMBERS"

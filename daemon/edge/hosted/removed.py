@@ -1,4 +1,4 @@
-"""A hosted node that was removed stays up and idle, because its provider would restart a process that exits."""
+"""Keeps a node in a provider's container idle after its removal from the mesh. If it exited, it would be restarted."""
 
 from __future__ import annotations
 

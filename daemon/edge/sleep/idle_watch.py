@@ -25,7 +25,9 @@ CLOSING_SAMPLE_S = 0.1
 
 
 class IdleWatch:
-    """Detects when a hosted node is idle. It polls counters, because the ingress's fast path only counts requests.
+    """Detects when this node is idle, so that its hosting provider can stop its container.
+
+    It polls request counters, because the reverse proxy's fast path does not signal individual requests.
 
     Args:
         usage: Returns a sample of the node's work.

@@ -31,7 +31,10 @@ class Usage:
 
 
 class Idleness:
-    """Tracks whether a hosted node is idle. It never is until a trusted node has allowed it to sleep."""
+    """Tracks whether a node at a hosting provider has had no work for long enough that its container may be stopped.
+
+    The node never counts as idle until a trusted node has given it an idle timeout.
+    """
 
     def __init__(self, now: float) -> None:
         self.activity = Activity()

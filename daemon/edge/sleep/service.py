@@ -41,7 +41,7 @@ NOT_MISSING = (MemberState.ALIVE, MemberState.LEFT, MemberState.AWAY)
 
 
 class Sleeper:
-    """A trusted node's state for one node that sleeps while idle: the state machine that wakes it, and its tasks."""
+    """A trusted node's record of a peer whose container stops while idle: its status, and the logic that wakes it."""
 
     def __init__(self, node_id: NodeId, wake_s: float) -> None:
         from daemon.edge.sleep.waker import Waker
@@ -56,7 +56,7 @@ class Sleeper:
 
 
 class SleepService:
-    """Lets hosted nodes sleep, and wakes them on demand.
+    """Lets idle nodes at hosting providers sleep (their containers stop), and wakes them when they are needed.
 
     Args:
         note: Records an event, as (kind, text).

@@ -74,7 +74,7 @@ class Steps:
 
 
 class Waker:
-    """The state machine with which a trusted node wakes one hosted node and lets it sleep.
+    """Decides when a trusted node wakes a peer at a hosting provider, and when it lets that peer's container stop.
 
     Args:
         wake_s: A wake fails after this long.

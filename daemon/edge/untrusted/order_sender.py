@@ -18,9 +18,9 @@ OFFER_S = 60.0
 
 
 class OrderSender:
-    """Derives one untrusted node's app assignments from the cluster state, and offers them to it.
+    """Sends one untrusted node its orders: the apps that the cluster state assigns to it.
 
-    Only their digest is cached between offers.
+    Between deliveries it caches only a digest of the orders, to detect when the node's copy is out of date.
 
     Args:
         decrypt: Returns the value of a secret.

@@ -180,7 +180,7 @@ class Liveness:
 
 
 class TokenBucket:
-    """A token bucket that limits how often one node can make this one do something."""
+    """A rate limiter for work that another node can trigger on this node, such as processing its status reports."""
 
     def __init__(self, burst: int, every_s: float) -> None:
         self._burst_s = burst * every_s

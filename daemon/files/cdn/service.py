@@ -1,4 +1,4 @@
-"""The part of public buckets and CDNs that every trusted node loads. It loads the rest on first use."""
+"""The entry point for public buckets and CDNs on a trusted node. It imports the implementation on first use."""
 
 from __future__ import annotations
 

@@ -42,9 +42,10 @@ SETTLE_S = 0.2
 
 
 class _Kept:
-    """The child process and copying state for an external storage bucket whose credential this node can decrypt.
+    """An external storage bucket in which this node keeps extra copies of file chunks, through a child process.
 
-    It is replaced when the credential, or the set of nodes that can decrypt it, changes.
+    It exists only on nodes that can decrypt the bucket's credential, and is replaced when the credential or that set of
+    nodes changes.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The part of the S3 port that every trusted node loads. It imports the rest at the first request."""
+"""The entry point for a trusted node's S3-compatible API. It imports the implementation at the first request."""
 
 from __future__ import annotations
 

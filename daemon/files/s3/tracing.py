@@ -1,4 +1,7 @@
-"""A span for each authenticated S3 request with a sampled `traceparent`. It holds no name of a bucket or an object."""
+"""Records a tracing span for each authenticated S3 request whose `traceparent` header is marked as sampled.
+
+Spans contain no bucket or object names.
+"""
 
 from __future__ import annotations
 

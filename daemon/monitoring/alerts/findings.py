@@ -37,7 +37,10 @@ class Finding:
 
 @dataclass(slots=True)
 class Observation:
-    """The result of evaluating the alert rules once. A problem in neither `found` nor `unsure` counts as gone."""
+    """The result of evaluating the alert rules once: the problems found, and those whose state is uncertain.
+
+    Any other problem counts as gone.
+    """
 
     found: dict[Key, Finding] = field(default_factory=dict)
     unsure: set[Key] = field(default_factory=set)
@@ -47,10 +50,10 @@ class Observation:
 
 
 class Timers:
-    """Measures how long each problem has been present or gone.
+    """Measures how long each problem has been present or gone, to decide when its alert opens or resolves.
 
-    Only the time between two observations that agree counts. A problem's time adds up across short recoveries, so one
-    that flaps opens an alert, and it starts again only after a recovery that would have resolved the alert.
+    An interval counts only if the observations at both of its ends agree. Time adds up across short recoveries, so a
+    flapping problem still opens an alert. Only a recovery long enough to resolve the alert resets the timer.
 
     Args:
         gap_s_max: A longer time between two observations counts as this much: the process may have been suspended.

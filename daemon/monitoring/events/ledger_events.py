@@ -29,7 +29,7 @@ from mesh.names import NodeId
 
 
 class LedgerEvents:
-    """Creates a cluster state machine that emits events as it applies entries.
+    """Reports applied Raft entries, such as a join or a deploy, to the event log that `freecloud events` shows.
 
     Args:
         note: Records an event, as (kind, text).

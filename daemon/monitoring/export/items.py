@@ -43,7 +43,7 @@ class LogLine:
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """A message that an alert has opened or resolved."""
+    """A notification for an external service, such as Slack, that an alert has opened or has been resolved."""
 
     alert_id: str  # the same in both messages of an alert, and in a repeated one
     code: str  # such as "node-down"

@@ -40,7 +40,9 @@ class ProcessFailure(Exception):
 
 
 class ExportProcess:
-    """Keeps the telemetry-sending child process running while it has destinations or a one-off send (an attempt).
+    """Supervises the child process that sends telemetry to external services.
+
+    The child runs while any destination is configured, or while an attempt (a one-off send, such as a test) is pending.
 
     Args:
         on_progress: Receives each progress message.

@@ -35,7 +35,10 @@ class Selection:
 @METRICS.message("metrics.columns")
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """Some of the time series in a node's reply to a metrics request. Counters are per second; gauges are averages."""
+    """One message of a node's streamed reply to a metrics query. Each column is a time series.
+
+    Counters are given as rates per second, and gauges as averages.
+    """
 
     columns: tuple[tuple[tuple[str, str, str, str], bytes], ...]  # a key, and a little-endian double or NaN per step
 
@@ -45,7 +48,7 @@ READ_CURRENT = Method("metrics.current", Selection, Columns, METRICS, Role.TRUST
 
 
 class TooManySeries(UsageError):
-    """A query selects more than `VALUES_MAX` values."""
+    """Raised when a metrics query would return too many values (time series multiplied by time steps)."""
 
     code = "metrics.too-many-series"
 

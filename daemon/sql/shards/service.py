@@ -1,4 +1,4 @@
-"""The part of sharding that every trusted node loads. It loads the rest once the store has a sharded table."""
+"""The entry point for SQL sharding on a trusted node. It imports the implementation once a sharded table exists."""
 
 from __future__ import annotations
 

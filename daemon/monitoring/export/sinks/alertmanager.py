@@ -1,4 +1,4 @@
-"""Posts notices to Alertmanager's `/api/v2/alerts`. The caller must send each open alert again every minute."""
+"""Posts alerts to Alertmanager's `/api/v2/alerts`. The caller must send each open alert again every minute."""
 
 from __future__ import annotations
 

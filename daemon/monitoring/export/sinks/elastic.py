@@ -57,7 +57,7 @@ def bulk_url(target: Target) -> str:
 
 
 class ElasticSink:
-    """Creates one document for each line. The line's id is the document's, so a repeated line is stored once."""
+    """Stores log lines in Elasticsearch. Each line's id becomes its document id, so a retry stores no duplicate."""
 
     items_max = 500
 

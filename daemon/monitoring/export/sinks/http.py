@@ -192,7 +192,9 @@ def token_authorization(token: str, scheme: str) -> str:
 
 
 class _Deadline:
-    """Shuts a request's connection down when time is up. The timeouts of httpx start again with each byte."""
+    """Limits an HTTP request's total time by shutting down its socket, because httpx's timeouts reset with each
+    byte.
+    """
 
     def __init__(self, seconds: float) -> None:
         self.has_passed = False

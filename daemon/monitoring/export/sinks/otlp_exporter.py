@@ -1,8 +1,7 @@
-"""Runs the official OTLP/HTTP exporters, one attempt at a time.
+"""Sends telemetry through the OpenTelemetry SDK's OTLP/HTTP exporters, with their own retries disabled.
 
-An exporter reports only success or failure. It takes a redirect or a partial success for success, and it retries
-without telling its caller. So it gets a session that posts with our `Poster` and keeps the reply, and the reply
-decides what was delivered.
+An SDK exporter reports only success or failure, treats redirects and partial successes as success, and retries
+silently. It is therefore given an HTTP session that records the server's real reply, which shows what was delivered.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Posts notices to a Slack incoming webhook.
+"""Posts alerts to a Slack incoming webhook.
 
 Users' text is sent in `plain_text` blocks, in which Slack recognizes no mention, link or formatting. The message's
 `text` repeats it for notifications and for compatible services that ignore blocks, and is made inert for them.

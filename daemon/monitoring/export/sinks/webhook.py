@@ -1,4 +1,4 @@
-"""Posts each notice to a URL as Alertmanager's version-4 webhook payload, which many receivers understand."""
+"""Posts each alert to a URL as Alertmanager's version-4 webhook payload, which many receivers understand."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def open_sink(target: Target, signal: str, node: str, mesh: str) -> Sink[Notice]
 
 
 class WebhookSink:
-    """Posts each alert to a webhook in its own request, so that the request's id does not depend on batching."""
+    """Posts each alert to a webhook in its own request, so that a retry has the same delivery id as the first try."""
 
     items_max = 1
 

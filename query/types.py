@@ -106,7 +106,7 @@ def enum_of(type_: int) -> int:
 
 
 class _Related(dict[int, int]):
-    """Maps type OIDs to their array types, or back. Entries for enums are computed, so iteration omits them."""
+    """Maps element type OIDs to array type OIDs, or the reverse. Enum entries are computed on lookup, not stored."""
 
     def __init__(self, built_in: dict[int, int], first: int, related: int) -> None:
         super().__init__(built_in)

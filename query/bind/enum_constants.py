@@ -1,4 +1,4 @@
-"""Enum constants in stored expressions and views, which name labels by oid so that RENAME VALUE leaves them alone."""
+"""Read and write enum constants in stored expressions and views as label oids, so RENAME VALUE cannot break them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Normalize conditions so that equivalent forms compare equal.
+"""Normalize SQL conditions so that equivalent forms compare equal.
 
-For example, an index that was defined with IN is restored from a backup with `= ANY`.
+For example, an index predicate written with IN comes back from a backup as `= ANY`, and must still match.
 """
 
 from __future__ import annotations

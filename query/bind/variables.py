@@ -37,7 +37,10 @@ def flatten(datum: Datum | None, values: list[Value]) -> object:
 
 
 class VariableBinder:
-    """Binds the function variables that one SQL statement names as its parameters, and records each lookup."""
+    """Turns references to a function's variables, in one SQL statement of its body, into statement parameters.
+
+    It records each lookup, so that a cached plan can be checked against the variables of a later call.
+    """
 
     def __init__(self, variables: Variables) -> None:
         self._variables = variables

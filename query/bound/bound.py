@@ -112,7 +112,7 @@ class IsWhat:
 
 @dataclass(frozen=True, slots=True)
 class IsSame:
-    """IS NOT DISTINCT FROM between two values of one type. `equal` names the equality function."""
+    """An IS NOT DISTINCT FROM test of two values of one type. `equal` names the equality function."""
 
     equal: str  # the function
     left: Bound
@@ -152,7 +152,7 @@ class Extreme:
 
 @dataclass(frozen=True, slots=True)
 class Among:
-    """IN with a value list. `equal` names the equality function."""
+    """An `x IN (a, b, …)` expression. `equal` names the equality function."""
 
     equal: str
     operand: Bound
@@ -163,7 +163,10 @@ class Among:
 
 @dataclass(frozen=True, slots=True)
 class ComparedWith:
-    """ANY, ALL or IN with a subquery. `condition` tests one subquery row, exposed as the relation `source`."""
+    """A comparison with a subquery's rows, using ANY, ALL or IN.
+
+    `condition` is the test for one row, which it reads as the relation numbered `source`.
+    """
 
     condition: Bound
     query: BoundQuery
@@ -177,7 +180,10 @@ class ComparedWith:
 
 @dataclass(frozen=True, slots=True)
 class ComparedWithItems:
-    """ANY or ALL with an array. `condition` tests one element, exposed as column 1 of the relation `source`."""
+    """A comparison with an array's elements, such as `x = ANY (array)` or `x > ALL (array)`.
+
+    `condition` is the test for one element, which it reads as column 1 of the relation numbered `source`.
+    """
 
     condition: Bound
     array: Bound
@@ -342,7 +348,7 @@ class Derived:
 
 @dataclass(frozen=True, slots=True)
 class CommonScan:
-    """A scan of the CTE whose number is `common`."""
+    """A FROM item that reads a common table expression (CTE), identified by the number `common`."""
 
     source: int
     common: int

@@ -13,7 +13,7 @@ from query.catalog.definitions import Table
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """A CHECK constraint, or a view's WITH CHECK OPTION condition."""
+    """A condition that each written row is checked against: a CHECK constraint, or a view's WITH CHECK OPTION."""
 
     name: str
     condition: Bound
@@ -55,7 +55,10 @@ class BoundChange:
 
 @dataclass(frozen=True, slots=True)
 class BoundStep:
-    """A CTE that runs before the main statement. Later statements look up its result by `number`."""
+    """One CTE of a data-modifying WITH clause, run as a separate step before the main statement.
+
+    Later steps and the main statement find its result rows by `number`.
+    """
 
     number: int
     statement: BoundQuery | BoundChange

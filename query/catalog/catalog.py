@@ -68,7 +68,7 @@ def constraints_of(table: Table) -> tuple[Key | ForeignKey | Check, ...]:
 
 
 class ConstraintLookup:
-    """Lookup maps over the constraints of all tables."""
+    """An in-memory index of all tables' constraints, for finding one by oid or name without scanning the catalog."""
 
     def __init__(self) -> None:
         self.owners: dict[int, int] = {}  # the tables of keys, foreign keys and checks

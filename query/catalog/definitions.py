@@ -160,7 +160,10 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """The placement of a table's rows: `strategy` maps rows to slots, and `slot_map` maps slots to Raft groups."""
+    """Describes which Raft groups store a table's rows.
+
+    `strategy` divides the rows into numbered partitions (slots), and `slot_map` gives the group of each slot.
+    """
 
     strategy: str  # whole: all rows are in one slot
     slot_map: tuple[int, ...]
@@ -208,7 +211,7 @@ HASH, RANGE, DIRECTORY = "hash", "range", "directory"
 
 @dataclass(frozen=True, slots=True)
 class DirectoryEntry:
-    """One value of a shard key, and the named shard that stores its rows."""
+    """One entry of a table's shard directory: a shard key value, and the name of the shard that stores its rows."""
 
     key: bytes  # `query.shards.keys.key_bytes`
     text: str  # the value as PostgreSQL prints it
@@ -259,13 +262,16 @@ class Index:
 @CATALOG.message("catalog.referenced-index")
 @dataclass(frozen=True, slots=True)
 class ReferencedIndex(Index):
-    """A unique index that a foreign key has referenced. Older nodes (below feature level 20) reject such a key."""
+    """A unique index that is, or once was, the target of a foreign key.
+
+    Nodes on older versions (below feature level 20) reject foreign keys that target an index.
+    """
 
 
 @CATALOG.message("catalog.unbuilt-index")
 @dataclass(frozen=True, slots=True)
 class UnbuiltIndex(Index):
-    """A GIN, GiST or BRIN index. It is never unique; no node builds it, and no query uses it."""
+    """A GIN, GiST or BRIN index, recorded only for compatibility. It is never unique, built or used by a query."""
 
     method: str = "gin"
     classes: tuple[str, ...] = ()  # the operator class of each part
@@ -428,7 +434,10 @@ class Trigger:
 @CATALOG.message("catalog.disabled-references")
 @dataclass(frozen=True, slots=True)
 class DisabledReferences(Trigger):
-    """Stands for a table's foreign key triggers while DISABLE TRIGGER ALL is in force. It has no name or function."""
+    """A catalog marker that DISABLE TRIGGER ALL is in force for a table's foreign keys. The commit still checks them.
+
+    PostgreSQL implements foreign keys as triggers, so the marker is stored as a trigger without a name or function.
+    """
 
 
 @CATALOG.message("catalog.extension")

@@ -1,7 +1,7 @@
-"""Detect the unsupported case of foreign keys from text or varchar to char(n): values with trailing spaces.
+"""Reject text or varchar values with trailing spaces in a foreign key that references a char(n) column.
 
-A char(n) is stored without trailing spaces, and foreign keys compare stored values. PostgreSQL lets a text with
-trailing spaces match such a key. Here it raises a "not supported" error, instead of being reported as a missing row.
+PostgreSQL lets such a value match. Here it cannot, because char(n) is stored without trailing spaces and foreign keys
+compare stored values. So the error says "not supported", instead of reporting a missing row.
 """
 
 from __future__ import annotations

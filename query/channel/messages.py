@@ -30,7 +30,7 @@ _LENGTH = struct.Struct(">I")
 @CHANNEL.message("begin")
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """The startup configuration of the SQL process. `key` decrypts only the SQL tables."""
+    """The daemon's first message to the SQL process, with its configuration. `key` decrypts only the SQL tables."""
 
     path: str  # of the file with the tables
     key: bytes
@@ -62,7 +62,7 @@ class Propose:
 @CHANNEL.message("read-barrier")
 @dataclass(frozen=True, slots=True)
 class ReadBarrier:
-    """Asks the daemon to wait until the local tables have all acknowledged writes (`Access.read_barrier`)."""
+    """Asks the daemon for a Raft read barrier, so that the next local read sees every write committed so far."""
 
     number: int
     seconds: float
@@ -71,7 +71,7 @@ class ReadBarrier:
 @CHANNEL.message("age")
 @dataclass(frozen=True, slots=True)
 class Age:
-    """Asks how stale the local tables may be (`Access.age`). The reply's `detail` has the seconds."""
+    """Asks the daemon how many seconds out of date this node's tables may be. The reply has the answer in `detail`."""
 
     number: int
     seconds: float
@@ -155,9 +155,9 @@ class SpanBatch:
 @CHANNEL.message("keeper-at")
 @dataclass(frozen=True, slots=True)
 class KeeperAt:
-    """Tells the SQL process which tunnel (a connection that the daemon relays) now leads to the cluster's lock manager.
+    """Tells the SQL process how to reach the cluster's current lock manager (the "keeper" of the locks).
 
-    Locks granted through the previous tunnel are lost.
+    It names a tunnel, a connection that the daemon relays. Locks granted through the previous tunnel are lost.
     """
 
     tunnel: int  # 0: the process keeps them itself
@@ -167,10 +167,10 @@ class KeeperAt:
 @CHANNEL.message("tenures-known")
 @dataclass(frozen=True, slots=True)
 class TenuresKnown:
-    """Tells the SQL process that all nodes support lock epochs (feature level `TENURES_LEVEL`).
+    """Tells the SQL process that all nodes are new enough to use lock epochs ("tenures"; see `TENURES_LEVEL`).
 
-    A lock epoch is a random id that fences off commits whose locks were lost. Lock managers now send it, and commits
-    carry it.
+    A lock epoch is a random id that the lock manager issues and each commit carries, so that a commit whose locks were
+    lost can be rejected.
     """
 
 

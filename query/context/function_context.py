@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Activity:
-    """What a session does, for `pg_stat_activity`."""
+    """A session's current state and statement, as shown in one row of `pg_stat_activity`."""
 
     process_number: int
     database: int

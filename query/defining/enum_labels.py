@@ -12,7 +12,7 @@ from query.types import enum_of
 
 
 class _Labels(LiteralNormalizer):
-    """A binder that records only the string literals that are coerced to enums."""
+    """Finds the string literals in a view's query that are enum labels, so that they can be stored by oid."""
 
     def _read(self, value: Constant, target: int, typmod: int) -> Bound:
         if enum_of(target):

@@ -1,4 +1,4 @@
-"""Checks that apply to every DDL statement: type names, USAGE on types, and the use of temporary objects."""
+"""Check every DDL statement for type name clashes, missing USAGE on types, and dependence on temporary objects."""
 
 from __future__ import annotations
 

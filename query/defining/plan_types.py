@@ -79,10 +79,10 @@ class Convert:
 
 @dataclass(frozen=True, slots=True)
 class Verify:
-    """A DDL step that runs a validation query and raises `refusal` if it returns a row.
+    """A DDL step that validates existing rows: it queries for a violation, and raises `refusal` if it finds one.
 
-    The query sees the new catalog unless `is_early` is set. If `wrong` is set, the error's detail gives the key, the
-    offending row's values and that description of the violation.
+    The query sees the new catalog unless `is_early` is set. `wrong` optionally describes the violation; the error's
+    detail then shows it with the key and the offending row's values.
     """
 
     query: Query

@@ -1,8 +1,7 @@
-"""Plan non-unique indexes to build in advance of new unique indexes on existing rows.
+"""Plan a non-unique index as the first stage of each new unique index, so that the build does not block writers.
 
-A unique index must be built in one step, which blocks writers, whereas a non-unique index is built incrementally. Once
-complete, it is converted instantly if the log entry that creates the unique index also drops it
-(`query.store.altering`).
+A unique index must be built in one step, whereas a non-unique index is built incrementally. The finished index is
+converted instantly when one Raft log entry both drops it and creates the unique index (`query.store.altering`).
 """
 
 from __future__ import annotations

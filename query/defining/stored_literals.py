@@ -20,9 +20,9 @@ from query.values.codecs import codec_of
 
 
 class LiteralNormalizer(Binder):
-    """A binder that records the normalized text of date, time and enum literals.
+    """Rewrites the date, time and enum literals of an expression, so that its stored text keeps its meaning.
 
-    Literals are keyed by `id()`, so the caller must keep the syntax tree alive.
+    It finds them by binding the expression. They are keyed by `id()`, so the caller must keep the syntax tree alive.
     """
 
     def __init__(self, context: Context) -> None:

@@ -14,7 +14,10 @@ from query.types import Value
 
 @dataclass(frozen=True, slots=True)
 class ZippedFunctions:
-    """Several set-returning functions whose rows are zipped. The call concatenates their argument lists."""
+    """Several set-returning functions run as one, with their rows side by side as in ROWS FROM.
+
+    The combined function takes the arguments of all of them, in order.
+    """
 
     parts: tuple[RequiredFunction, ...]
 

@@ -39,7 +39,9 @@ from query.types import BOOL, INT8
 
 
 class _InnerColumns:
-    """Collects the expressions that the inner query of a split SELECT must return, and replaces them by columns.
+    """Collects the inner query's output columns when a SELECT is split into two nested queries for SQLite.
+
+    It rewrites the outer query's expressions to refer to those columns.
 
     Args:
         body: The original SELECT.

@@ -40,9 +40,9 @@ SCALED = {
 
 @dataclass(frozen=True, slots=True)
 class ScaledInteger:
-    """A SQLite integer expression that represents a numeric scaled by 10^digits.
+    """A SQLite expression that computes a `numeric` as an integer scaled by 10^digits, such as 1250 for 12.50.
 
-    SQLite overflows to a float and treats the text NaN as 0, so such rows are summed separately.
+    SQLite turns an overflow into a float and treats NaN as 0, so aggregates must sum such rows separately.
     """
 
     text: str

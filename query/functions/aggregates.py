@@ -54,7 +54,7 @@ def average(total: Decimal, count: int) -> str:
 
 
 class IntegerSum:
-    """Integer `sum` in Python, for expensive arguments and window frames, where SQLite's sums cannot be used."""
+    """The Python fallback for integer `sum`, used in window frames and when the argument is costly to evaluate."""
 
     def __init__(self) -> None:
         self.total = self.count = 0
@@ -171,7 +171,7 @@ LIBRARY.add("sum(float4)", Aggregate(SingleSum))
 
 
 class _Folded:
-    """An aggregate that reduces its integer inputs with a binary function."""
+    """An aggregate such as `bit_and`, which folds its integer inputs into one value with a two-argument function."""
 
     def __init__(self, fold: Callable[[int, int], int]) -> None:
         self.fold = fold

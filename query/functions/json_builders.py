@@ -218,7 +218,7 @@ LIBRARY.add("jsonb_object_two_arg", Scalar(lambda keys, values: write(ordered(di
 
 
 class _Collected:
-    """A JSON aggregate that converts each row and then combines the results into one array or object."""
+    """The accumulator for aggregates such as `json_agg`, which collect rows into one JSON array or object."""
 
     def __init__(self, one: Callable[..., object], together: Callable[[list[object]], str]) -> None:
         self.one = one

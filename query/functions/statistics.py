@@ -127,7 +127,7 @@ for _name, _how in SPREADS.items():
 
 
 class Pairs:
-    """Running sums for regression aggregates. The independent variable x is the second argument."""
+    """Running sums over the (y, x) input pairs of a regression aggregate such as `regr_slope(y, x)`."""
 
     def __init__(self) -> None:
         self.count = 0

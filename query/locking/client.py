@@ -31,7 +31,7 @@ LAPSES_MAX = 5
 class LockResult:
     """The result of a follower's lock request to the leader: what was granted, and whether the statement must restart.
 
-    By then, this node has applied all commits of the locks' previous holders.
+    It is returned only after the follower has applied every commit made by the locks' previous holders.
     """
 
     is_anew: bool  # it has waited, or has not got all: whoever wanted them looks again, and asks again

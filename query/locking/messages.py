@@ -75,7 +75,7 @@ def keys_wanted(keys: Keys) -> Iterator[Want]:
 @LOCKS.message("locks.ask")
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """Requests locks for a transaction, in order. It cancels the transaction's previous pending request."""
+    """Asks the leader to take a list of locks, in order, for a transaction, cancelling any request it has pending."""
 
     number: int
     holder: int
@@ -89,7 +89,10 @@ class Ask:
 @LOCKS.message("locks.granted")
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """The reply that the first `count` requested locks are granted. Another transaction holds the next one, if any."""
+    """The leader's reply to a request for a list of locks: the first `count` of them are granted.
+
+    If that is not all of them, another transaction holds the next lock in the list.
+    """
 
     number: int
     count: int

@@ -19,7 +19,7 @@ class Do:
 
 @dataclass(frozen=True, slots=True)
 class MemberName:
-    """Identifies one object in ALTER, DROP or COMMENT."""
+    """The name of a non-relation object, such as a function, type or trigger, in ALTER, DROP or COMMENT."""
 
     name: Names
     arguments: tuple[TypeName, ...] | None = None  # the input types of a function; None: no list was written

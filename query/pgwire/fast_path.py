@@ -33,7 +33,10 @@ UNDESCRIBED = requests.execute("") + requests.SYNC
 
 
 class RequestPattern:
-    """The byte pattern of the messages with which a client executes one prepared statement."""
+    """The bytes that a client repeats each time it executes one prepared statement.
+
+    Matching them lets the server extract the parameter values without parsing the messages.
+    """
 
     __slots__ = ("before", "formats", "head", "name", "readers", "settings", "statement", "tail", "ways", "write")
 

@@ -212,7 +212,7 @@ class Statements:
 
 
 class Portal:
-    """A statement with its parameters; it begins when it is first executed."""
+    """A prepared statement bound to parameter values. It starts running at the client's first Execute message."""
 
     __slots__ = ("execution", "is_cursor", "is_done", "parameters", "prepared", "ways")
 

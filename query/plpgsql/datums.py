@@ -28,7 +28,10 @@ NULL_TEXT = Datum(TEXT, None)
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """The type of a variable. A row type has `fields`, all NULL; a RECORD variable takes the fields of its value."""
+    """The declared type of a PL/pgSQL variable.
+
+    For a row type, `fields` lists the fields with NULL values. A RECORD variable gets its fields from the assigned row.
+    """
 
     type: int
     typmod: int = -1

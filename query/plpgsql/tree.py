@@ -76,7 +76,7 @@ class Sql:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A variable that is assigned to, or a field or element of it."""
+    """The target of a PL/pgSQL assignment: a variable, or one of its fields or array elements."""
 
     variable: Variable
     field: str = ""

@@ -21,10 +21,10 @@ from query.types import RECORD, UNKNOWN
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """A `pg_proc` entry resolved for one call.
+    """The function overload (`pg_proc` entry) chosen for one call, and how the call's arguments map to it.
 
-    `parameters` and `arguments` are parallel, in declaration order. `parameters` holds the position of the call's
-    argument or the text of a default, and `arguments` holds the type to cast it to.
+    For each declared parameter, in order, `parameters` has the position of the call's argument or the text of a
+    default, and `arguments` has the type to cast that value to.
     """
 
     name: str

@@ -58,7 +58,10 @@ class Clause:
 
 @dataclass(frozen=True, slots=True)
 class SpecialJoin:
-    """An outer, semi or anti join, with the relations required on its left and the single relation on its right."""
+    """An outer, semi or anti join, which restricts the join orders that the planner may choose.
+
+    `left` has the relations that must be on its left side, and `right` the single relation on its right side.
+    """
 
     kind: str  # left, full, semi, anti
     left: Sources

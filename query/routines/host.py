@@ -107,7 +107,7 @@ class Host(Protocol):
 
 
 class SessionHost(Host, Protocol):
-    """Extends `Host`, through which user-defined functions run SQL, with the callbacks by which SQLite calls them."""
+    """The interface that lets user-defined functions run SQL in a session, and lets SQLite call those functions."""
 
     def call(self, shape: Value, *arguments: Value) -> Value | list[Row]:
         """Call a user-defined function; see `query.bound.routine_calls`."""

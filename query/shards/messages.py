@@ -21,7 +21,10 @@ HOLDER = Codec(Limits(total_bytes_max=1000 * 1024, text_bytes_max=512 * 1024, it
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The table and shards that a read asks for, and the Raft log indexes between which a replica can serve it."""
+    """The part of a read request that names the table and shards, and says how current a replica must be.
+
+    The replica must have every change up to the Raft log index `floor`, and none after the reader's snapshot, `index`.
+    """
 
     table: int
     shards: tuple[int, ...]

@@ -13,7 +13,8 @@ from collections.abc import Callable
 class OpenTransactions:
     """The Raft log indexes at which this node's open transactions began. Thread-safe.
 
-    The oldest is reported to the leader. Indexes are read under a lock, so no transaction begins below a reported one.
+    The oldest index is reported to the leader, so that later changes stay available for conflict detection. A lock
+    ensures that no transaction starts at an index lower than one already reported.
     """
 
     def __init__(self) -> None:

@@ -46,8 +46,9 @@ async def run_with_triggers(transaction: Transaction, plan: Plan, inputs: Sequen
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """The rows that a statement with triggers will modify: those already written, and those awaiting BEFORE
-    triggers.
+    """The target rows that a DML statement with triggers has found.
+
+    Rows without BEFORE triggers are already written. The others still have to be passed to those triggers.
     """
 
     applied: list[tuple[Applied, OldRows]] = field(default_factory=list)  # the parts without BEFORE triggers

@@ -44,7 +44,7 @@ def _in_use(command: str, table: Table) -> SqlError:
 
 
 class Steps:
-    """Runs a statement's work between trigger calls as separately retryable steps, and records the rows written."""
+    """Runs a DML statement in steps between its trigger calls, so that a retry after a lock wait repeats no trigger."""
 
     def __init__(self, transaction: Transaction, host: SessionHost) -> None:
         self.transaction, self.host = transaction, host

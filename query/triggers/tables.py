@@ -1,4 +1,8 @@
-"""A table's enabled triggers, and the queries for a row's generated columns and checks after its BEFORE triggers."""
+"""Look up a table's enabled triggers, and plan the queries needed to fire them.
+
+The queries evaluate WHEN conditions and, once BEFORE triggers have run, a row's generated columns and CHECK
+constraints.
+"""
 
 from __future__ import annotations
 

@@ -51,7 +51,10 @@ def read_time(complaint: DateInputErrors, settings: Settings) -> tuple[int, int]
 
 
 class _Reader(ABC):
-    """Base of the timestamp and time parsers. `expects` holds a prefix that gives the next token its meaning."""
+    """The base class of the timestamp and time parsers.
+
+    `expects` remembers a prefix, such as the T before a time, that determines how the next token is read.
+    """
 
     def __init__(self, complaint: DateInputErrors, settings: Settings) -> None:
         self.complaint = complaint

@@ -183,7 +183,7 @@ def zone_by_offset(east: int) -> Zone:
 
 @dataclass(frozen=True, slots=True)
 class Abbreviation:
-    """A time zone abbreviation, which denotes either a fixed offset or a zone whose offset for it has varied."""
+    """A time zone abbreviation such as PST. Its UTC offset is fixed, or comes from `zone` if it changed over time."""
 
     name: str
     offset: int = 0

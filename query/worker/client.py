@@ -64,7 +64,7 @@ IDLE_S = 30.0
 
 
 class Statement:
-    """A session's handle on a statement that runs in the worker process. One task uses it at a time.
+    """A session's handle on a long statement that it has offloaded to a worker process. One task uses it at a time.
 
     Args:
         number: The statement's unique id.

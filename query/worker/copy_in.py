@@ -1,4 +1,4 @@
-"""The session's side of a COPY FROM that runs in the worker process. The client's data is forwarded unparsed."""
+"""Forwards a client's COPY FROM data, unparsed, from its session to the worker process for long statements."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from query.worker.messages import Feed, Found
 
 
 class WorkerCopyIn:
-    """A `query.prepared.CopyIn` that forwards COPY data to the worker process.
+    """A running COPY FROM that forwards the client's data to the worker process for long statements.
 
     Args:
         like: The same COPY, as it would run locally.

@@ -1,4 +1,4 @@
-"""Decides whether a statement can be offloaded to the worker process, which lacks the session's private state."""
+"""Decides whether a long statement can be offloaded to a worker process, which lacks the session's private state."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The session's side of a transaction whose uncommitted rows are in the worker process (docs/design/sql.md).
+"""Lets a session continue a transaction whose uncommitted rows have moved to the worker process for long statements.
 
-Locks, savepoints, cursors and settings stay in the session, as do the rows written before the handover. The worker has
-a copy of those rows, and all later changes.
+Locks, savepoints, cursors and settings stay in the session, as do the rows written before the move. The worker has a
+copy of those rows, and all later changes. See docs/design/sql.md.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from query.worker.snapshots import last_changes, looked_at
 
 
 class HeldRows:
-    """A session's handle on its transaction's uncommitted rows, while the worker process stores them.
+    """A session's handle on its transaction's uncommitted rows while the worker process for long statements has them.
 
-    Its requests raise the worker's error, or report that the worker has exited (`Statement.ask`).
+    A request raises an error if it fails in that process, or if the process has exited (`Statement.ask`).
 
     Args:
         whole: The handle that identifies the transaction in the worker.

@@ -1,4 +1,4 @@
-"""Takes the locks of the worker's transactions in the main SQL process, which has the wait-for graph.
+"""Lets the worker process for long statements request locks from the main SQL process, which detects deadlocks.
 
 A statement runs first, and then locks its rows and keys. If it had to wait, or a row changed before it was locked, the
 statement restarts and keeps the locks that it has.
@@ -31,7 +31,7 @@ ClaimLocks = Callable[[Claim], Awaitable[bool]]
 
 
 class PendingLocks:
-    """The row and key locks that the worker process has yet to request, grouped by table or key and strength."""
+    """The row and key locks that the worker process for long statements has yet to request."""
 
     def __init__(self) -> None:
         self.rows: dict[tuple[int, int], list[int]] = {}
@@ -69,7 +69,7 @@ def _packed(rows: Collection[int]) -> tuple[tuple[tuple[int, bytes], ...], bytes
 
 
 class ClaimingTransaction(FastPathTransaction):
-    """A transaction in the worker process, which requests its locks from the main SQL process."""
+    """A transaction in the worker process for long statements. It requests (claims) locks from the main SQL process."""
 
     claim: ClaimLocks
     others_have_keys = False

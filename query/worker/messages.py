@@ -1,11 +1,12 @@
-"""The messages about statements between the SQL process and its worker. See also `query.channel.messages`.
+"""The messages between the main SQL process and the worker process to which it offloads long statements.
 
 Each statement has a number, and at most one outstanding request (`Understand`, `Execute`, `More`, `Feed`). While it
 runs, the worker may request locks (`Claim`) or sequence values (`Borrow`), and may receive `Cancel`. `End` releases the
 number.
 
 A transaction that is moved to the worker with `Hold` also has a number. Its statements, `HandOver` and `Finish` run in
-sequence under their own numbers, so a failure or a late reply affects only one of them.
+sequence under their own numbers, so a failure or a late reply affects only one of them. See also
+`query.channel.messages`.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ Texts = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Asker:
-    """The session state that the worker needs to run a statement on the session's behalf."""
+    """The user, database and settings of the session that asks a worker process to run a long statement."""
 
     process_number: int
     database: int
@@ -57,7 +58,7 @@ class Asker:
 @WORK.message("understand")
 @dataclass(frozen=True, slots=True)
 class Understand:
-    """Asks the worker to parse and analyze a statement. The reply is `Understood`."""
+    """Asks the worker process for long statements to prepare (parse and analyze) one. The reply is `Understood`."""
 
     number: int
     asker: Asker
@@ -68,7 +69,7 @@ class Understand:
 @WORK.message("execute")
 @dataclass(frozen=True, slots=True)
 class Execute:
-    """Asks the worker to execute a statement. The reply is `Found`."""
+    """Asks the worker process for long statements to execute one. The reply, `Found`, has the first result rows."""
 
     number: int
     asker: Asker
@@ -84,7 +85,7 @@ class Execute:
 @WORK.message("more")
 @dataclass(frozen=True, slots=True)
 class More:
-    """Asks the worker process for a statement's next batch of result rows. The reply is `Found`."""
+    """Asks the worker process that runs a long statement for the next batch of result rows. The reply is `Found`."""
 
     number: int
     rows_max: int
@@ -93,7 +94,7 @@ class More:
 @WORK.message("feed")
 @dataclass(frozen=True, slots=True)
 class Feed:
-    """Forwards a client's COPY data to the worker. The reply is `Found`."""
+    """Feeds a client's COPY data to the worker process that runs the COPY. The reply is `Found`."""
 
     number: int
     payload: bytes | None  # None: that was all
@@ -102,7 +103,10 @@ class Feed:
 @WORK.message("hold")
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """Sends the worker the next batch of a transaction's uncommitted rows. The reply is `Holding`."""
+    """Moves a transaction to the worker process for long statements, one batch of uncommitted rows per message.
+
+    That process holds the rows from then on. The reply is `Holding`.
+    """
 
     number: int
     asker: Asker
@@ -113,7 +117,7 @@ class Hold:
 @WORK.message("holding")
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """The worker process's acknowledgement of a batch of uncommitted rows, while a transaction moves to it."""
+    """The reply that the worker process for long statements now holds a batch of a transaction's uncommitted rows."""
 
     number: int
     last_changes: tuple[tuple[int, int], ...] = ()  # behind the last ones; see `worker.snapshots`
@@ -122,7 +126,7 @@ class Holding:
 @WORK.message("finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """Asks the worker process to commit a transaction whose uncommitted rows it stores. The reply is `Finished`."""
+    """Asks the worker process for long statements to commit a transaction moved to it. The reply is `Finished`."""
 
     number: int
     asker: Asker
@@ -135,7 +139,7 @@ class Finish:
 @WORK.message("finished")
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The reply that the transaction is committed and visible."""
+    """The reply that the worker process for long statements has committed a transaction and made it visible."""
 
     number: int
     has_changed: bool
@@ -144,7 +148,10 @@ class Finished:
 @WORK.message("hand-over")
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Requests the next batch of a transaction's uncommitted rows back from the worker. The reply is `Handed`."""
+    """Asks the worker process for long statements to send back the next batch of a transaction's uncommitted rows.
+
+    This moves the transaction back to its session. The reply is `Handed`.
+    """
 
     number: int
     asker: Asker
@@ -154,7 +161,7 @@ class HandOver:
 @WORK.message("handed")
 @dataclass(frozen=True, slots=True)
 class Handed:
-    """A batch of a transaction's uncommitted rows, which the worker process sends back to the client's session."""
+    """A batch of uncommitted rows that the worker process for long statements hands back to the client's session."""
 
     number: int
     rows: bytes
@@ -164,7 +171,7 @@ class Handed:
 @WORK.message("cancel")
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Asks the worker process to cancel a statement. The statement's outstanding request still gets a reply."""
+    """Asks the worker process that runs a long statement to cancel it. Any outstanding request still gets a reply."""
 
     number: int
 
@@ -172,7 +179,7 @@ class Cancel:
 @WORK.message("end")
 @dataclass(frozen=True, slots=True)
 class End:
-    """Closes a statement, so that the worker can discard its state."""
+    """Tells the worker process for long statements that a statement is closed, so that it can free its state."""
 
     number: int
 
@@ -180,7 +187,7 @@ class End:
 @WORK.message("understood")
 @dataclass(frozen=True, slots=True)
 class Understood:
-    """The description of a prepared statement, with its parameter types and result columns."""
+    """The reply to a request to prepare a statement (`Understand`), with its parameter types and result columns."""
 
     number: int
     types: tuple[int, ...]
@@ -193,7 +200,7 @@ class Understood:
 @WORK.message("refused")
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The reply that a request failed, with the fields needed to rebuild the error."""
+    """An error serialized as a reply, so that it can pass between the main SQL process and its worker process."""
 
     number: int
     code: str
@@ -223,7 +230,10 @@ class Refusal:
 @WORK.message("found")
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The worker process's reply with a batch of result rows. In autocommit, the last one follows the commit."""
+    """A reply with a batch of result rows, from the worker process that runs a long statement.
+
+    In autocommit mode, the last batch is sent only after the commit.
+    """
 
     number: int
     columns: tuple[ResultColumn, ...] | None
@@ -238,7 +248,10 @@ class Found:
 @WORK.message("stays")
 @dataclass(frozen=True, slots=True)
 class Stays:
-    """The reply that a statement cannot be offloaded and must run in its own session. Nothing was executed."""
+    """The reply that the worker process for long statements cannot run this one, so it stays in the client's session.
+
+    Nothing was executed.
+    """
 
     number: int
 
@@ -246,7 +259,10 @@ class Stays:
 @WORK.message("claim")
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The worker's request to lock rows or key values that a statement will change. The reply is `Claimed`."""
+    """Asks the main SQL process to lock rows or key values for a long statement that runs in a worker process.
+
+    The reply is `Claimed`.
+    """
 
     number: int
     oid: int  # of the table, or the key
@@ -260,7 +276,7 @@ class Claim:
 @WORK.message("claimed")
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """The reply to the worker process's lock request: the locks are granted, unless `refusal` carries an error."""
+    """The main SQL process's reply to its worker process's lock request (`Claim`): granted, unless `refusal` is set."""
 
     number: int
     has_waited: bool  # for another one: it has to be computed anew
@@ -271,7 +287,10 @@ class Claimed:
 @WORK.message("borrow")
 @dataclass(frozen=True, slots=True)
 class Borrow:
-    """The worker's request for more values of a sequence. The reply is `Lent`."""
+    """Asks the main SQL process for more `nextval` values for a long statement that runs in a worker process.
+
+    The reply is `Lent`.
+    """
 
     number: int
     sequence: int
@@ -281,7 +300,7 @@ class Borrow:
 @WORK.message("lent")
 @dataclass(frozen=True, slots=True)
 class Lent:
-    """The reply to the worker process's request for sequence values: the values, or an error."""
+    """The sequence values that the main SQL process lends to its worker process in reply to `Borrow`, or an error."""
 
     number: int
     values: bytes  # a list, by msgpack
@@ -291,7 +310,10 @@ class Lent:
 @WORK.message("repay")
 @dataclass(frozen=True, slots=True)
 class Repay:
-    """The worker process's report, before a statement's final reply, of each sequence's unused values and `currval`."""
+    """Gives back the sequence values that a long statement in a worker process borrowed but did not use.
+
+    It goes to the main SQL process before the statement's final reply, and also reports each sequence's `currval`.
+    """
 
     number: int
     left: tuple[tuple[int, int], ...]  # so many of the last ones were not taken
@@ -301,13 +323,13 @@ class Repay:
 @WORK.message("ping")
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """A liveness check of the worker. The reply is `Awake`."""
+    """A liveness check of the worker process for long statements. The reply is `Awake`."""
 
 
 @WORK.message("awake")
 @dataclass(frozen=True, slots=True)
 class Awake:
-    """The worker's reply to `Ping`."""
+    """The reply to `Ping`, which shows that the worker process for long statements is responsive."""
 
 
 Opening = Understand | Execute | Hold | Finish | HandOver
@@ -327,7 +349,7 @@ def is_last(answer: Answer) -> bool:
 
 
 class WorkerChannel(MessageChannel[Message]):
-    """The channel for statements between the SQL process and its worker."""
+    """The message channel between the main SQL process and the worker process to which it offloads long statements."""
 
     codec = WORK
 

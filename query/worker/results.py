@@ -1,4 +1,4 @@
-"""The session's side of a result whose rows come from the worker process."""
+"""Streams a query's result rows from the worker process for long statements to the client's session."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from query.worker.messages import Found, More, unpacked
 
 
 class WorkerReading(StreamingResult):
-    """A query result (`StreamingResult`) that fetches its rows from the worker process.
+    """A streaming query result that fetches its rows from the worker process for long statements.
 
     Args:
         runner: The session's statement runner.

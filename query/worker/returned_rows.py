@@ -1,4 +1,4 @@
-"""Receives a transaction's uncommitted rows back from the worker process. They may not fit into memory."""
+"""Receives a transaction's uncommitted rows back from the worker process for long statements, in bounded memory."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from query.worker.messages import unpacked_changes
 
 
 class ArrivingRows:
-    """Collects the uncommitted rows that the worker process sends back, in a temporary file if they are many.
+    """Buffers a transaction's uncommitted rows as they come back from the worker process for long statements.
 
-    While the transaction loads them, its own rows move to disk as needed.
+    Both this buffer and the transaction that then loads the rows spill to disk if there are many.
     """
 
     def __init__(self, overlay: Overlay, spill: Spill) -> None:

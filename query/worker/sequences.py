@@ -1,4 +1,4 @@
-"""Lends the SQL process's cached sequence values to statements that run in the worker process.
+"""Lends the main SQL process's cached sequence values to long statements that it offloads to a worker process.
 
 If the worker reserved its own values, each long INSERT would leave a gap, and the session's next row would get a lower
 value than its previous one.
@@ -27,7 +27,7 @@ BorrowValues = Callable[[int, int], Awaitable[list[int]]]
 
 
 class Lender:
-    """Lends sequence values to one offloaded statement, and takes back the unused ones."""
+    """Lends cached sequence values to one long statement that runs in a worker process, and takes back unused ones."""
 
     def __init__(self, state: SessionState) -> None:
         self._state = state
@@ -56,7 +56,7 @@ class Lender:
 
 
 class BorrowedValues(SequenceValues):
-    """The sequence values that a worker session has borrowed from the main SQL process."""
+    """Serves `nextval` in the worker process for long statements, from values borrowed from the main SQL process."""
 
     borrow: BorrowValues
     _borrowed = 0

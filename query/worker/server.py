@@ -1,4 +1,4 @@
-"""The main loop of the worker process: it receives statements, runs them in its own sessions, and returns rows."""
+"""The main loop of the worker process for long statements: it runs them in its own sessions, and returns the rows."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ SESSIONS_KEPT = 4
 
 
 class Job:
-    """A statement that the worker runs, or an open transaction that it holds for a session.
+    """One unit of work in the worker process for long statements: a running statement, or an open transaction.
 
     Args:
         number: The statement's id.
@@ -109,7 +109,7 @@ class Job:
 
 
 class WorkerServer:
-    """Serves the requests that the main SQL process sends to the worker.
+    """The request loop of the worker process that runs long statements for the main SQL process.
 
     Args:
         line: The channel to the main SQL process.

@@ -1,4 +1,4 @@
-"""The sessions of the worker process. Each acts for one client session at a time, and is then reused."""
+"""The reusable SQL sessions of the worker process for long statements. Each acts for one client session at a time."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ usual turn, and threads that take Python's lock from each other at each row need
 
 
 class WorkerSessionState(SessionState):
-    """Session state that adopts the user, database and settings of the session that offloaded a statement."""
+    """Session state in the worker process for long statements. It adopts the client's user, database and settings."""
 
     def __init__(self, sessions: Sessions, connection: Connection, asker: Asker) -> None:
         role = sessions.catalogs.read(connection.sqlite).role(asker.user)
@@ -78,7 +78,7 @@ class WorkerSessionState(SessionState):
 
 
 class WorkerSession(SqlSession):
-    """A session in the worker process that runs statements on behalf of client sessions."""
+    """A session in a separate worker process that runs long statements on behalf of client sessions."""
 
     state: WorkerSessionState
     copied_together = 8192

@@ -1,7 +1,7 @@
-"""Decides whether the worker's snapshot can replace the session's, which cannot leave its SQLite connection.
+"""Helps decide whether a statement would see the same data if it moved to the worker process for long statements.
 
-The worker takes a later snapshot. That is equivalent for a statement if none of its tables changed between the two
-(docs/design/sql.md).
+A transaction's snapshot is tied to its SQLite connection, so that process must take a newer snapshot. The two are
+equivalent if none of the statement's tables changed in between (docs/design/sql.md).
 """
 
 from __future__ import annotations

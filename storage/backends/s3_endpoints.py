@@ -1,7 +1,7 @@
-"""Corrects an S3 endpoint that is the URL of the bucket, as providers' dashboards show it.
+"""Strips the bucket's name from an S3 endpoint URL, which users often copy from a dashboard with the name included.
 
-Requests add the bucket's name to the path, so such an endpoint would put every object below BUCKET/BUCKET/. Only typed
-settings are corrected. Stored ones have passed a listing, and their objects must stay where they are.
+Requests add the name to the path, so such an endpoint would put every object below BUCKET/BUCKET/. Only newly entered
+settings are corrected. Saved settings have already been tested, and their objects must stay where they are.
 """
 
 from __future__ import annotations

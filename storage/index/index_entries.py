@@ -156,7 +156,10 @@ class DeleteObject:
 @FILES.message("files.reseal-object")
 @dataclass(frozen=True, slots=True)
 class ResealObject:
-    """Point an object at its re-encrypted chunks. Rejected as `conflict` if its content has changed meanwhile."""
+    """A Raft entry that points an object at chunks re-encrypted ("resealed") under a newer key.
+
+    It is rejected as `conflict` if the object's content has changed meanwhile.
+    """
 
     bucket: str
     bucket_id: str
@@ -188,7 +191,7 @@ class RestoreVersion:
 @FILES.message("files.reseal-version")
 @dataclass(frozen=True, slots=True)
 class ResealVersion:
-    """Point a specific version, current or old, at its re-encrypted chunks, like `ResealObject`."""
+    """A Raft entry that points a current or old object version at its re-encrypted ("resealed") chunks."""
 
     bucket: str
     bucket_id: str
@@ -318,9 +321,10 @@ class BucketSettings:
 @INDEX.message("files.imported-bucket-settings")
 @dataclass(frozen=True, slots=True)
 class ImportedSettings(BucketSettings):
-    """The settings of a bucket restored from a backup, with an offset that sorts new versions after restored ones.
+    """The settings of a bucket that was imported from a backup.
 
-    Other buckets keep plain `BucketSettings`, which nodes on older versions can read.
+    They add an offset to new object version numbers, so that these sort after the imported ones. Other buckets keep
+    plain `BucketSettings`, which nodes running older releases can read.
     """
 
     version_offset: int = 0  # added to log indexes, so that new versions sort after the imported ones

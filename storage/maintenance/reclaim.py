@@ -1,7 +1,7 @@
-"""Frees the space of removed files within seconds while the disk is short, and measures how much is still to be freed.
+"""Frees the space of deleted files within seconds when the disk is nearly full, and measures how much is left to free.
 
-An unused chunk normally stays for 45 minutes, so that a download of a removed object can finish. A short disk gives up
-that grace period and nothing else: a chunk must still be unused in two sweeps, and no upload may be able to claim it.
+An unused chunk normally stays for 45 minutes, so that a download of a deleted object can finish. Only that grace period
+is skipped: two garbage collection sweeps must still find the chunk unused, and no upload may be able to claim it.
 """
 
 from __future__ import annotations

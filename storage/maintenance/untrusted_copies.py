@@ -66,7 +66,7 @@ CLEAN_S = 600.0
 
 @dataclass(slots=True)
 class _Part:
-    """The chunks that one untrusted node claimed to have, accepted or had lost in one round of copying to it."""
+    """One untrusted node's results in a round of copying: the chunks that it claims to have, accepted, or has lost."""
 
     held: list[bytes] = field(default_factory=list)  # what it says it has
     given: list[bytes] = field(default_factory=list)  # what it took now

@@ -28,7 +28,10 @@ KEPT_S = 10.0
 
 
 class DecryptedChunk:
-    """A decrypted chunk, or one that is being decrypted. It is freed with its last reference."""
+    """A chunk's plaintext, shared by concurrent readers, who may have to wait for its decryption to finish.
+
+    It is freed when nothing refers to it any more.
+    """
 
     __slots__ = ("__weakref__", "is_done", "is_kept", "plain")
 

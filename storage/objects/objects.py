@@ -55,7 +55,7 @@ Emit = Callable[[Plain], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """An object whose chunks are durable, but which is not in the index yet."""
+    """The result of durably writing an object's data: its chunk references and ETag, not yet in the object index."""
 
     content: Content
     etag: str  # the MD5 of its bytes, as clients of S3 expect

@@ -41,7 +41,7 @@ class ChunkKept:
 @CHUNKS.message("chunk.taken")
 @dataclass(frozen=True, slots=True)
 class ChunkTaken:
-    """The reply to a chunk write that is not yet fsynced: the copy is readable, and durable within a minute."""
+    """The reply that a node has accepted a chunk without fsync. It is readable now, and durable within a minute."""
 
 
 @CHUNKS.message("chunk.fetch")
@@ -94,7 +94,7 @@ class ChunkNames:
 @CHUNKS.message("chunk.ask-uploads")
 @dataclass(frozen=True, slots=True)
 class AskUploads:
-    """Asks for the age of the receiver's oldest upload that may still commit."""
+    """Asks a node for the age of its oldest upload that may still commit, so garbage collection spares its chunks."""
 
 
 @CHUNKS.message("chunk.oldest-upload")

@@ -29,7 +29,7 @@ class KeepForOthers:
 @CHUNKS.message("guest.names")
 @dataclass(frozen=True, slots=True)
 class Named:
-    """The chunk names (hashes) in a request that an untrusted node look up or delete its copies."""
+    """A list of chunk names (hashes), sent to ask an untrusted node to look up or delete its copies of those chunks."""
 
     names: tuple[bytes, ...]
 

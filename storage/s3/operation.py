@@ -1,4 +1,4 @@
-"""An entry of the table of S3 operations, and the authenticated request that its handler gets."""
+"""The types for dispatching S3 requests: an operation's description, and the authenticated request for its handler."""
 
 from __future__ import annotations
 

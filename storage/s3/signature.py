@@ -51,7 +51,7 @@ _EMPTY_SHA256 = hashlib.sha256().hexdigest()
 
 @dataclass(frozen=True, slots=True)
 class Seed:
-    """A verified V4 signature, from which the signatures of a streamed body are chained."""
+    """A request's verified AWS V4 signature, which seeds the chain of signatures on the chunks of its streamed body."""
 
     signing_key: bytes = field(repr=False)
     timestamp: str

@@ -1,6 +1,7 @@
-"""Delays advisory lock grants until the Raft log has the requesting node's lease, and none of a disconnected node.
+"""Uses leases to stop a node that has lost its advisory locks from committing as if it still held them.
 
-A lease is a random id under which a node holds its advisory locks; commits under a revoked lease are rejected.
+A lease is a random id under which a node holds its advisory locks; commits under a revoked lease are rejected. A lock
+is granted only after Raft has recorded the requesting node's lease and revoked the leases of disconnected nodes.
 """
 
 from __future__ import annotations

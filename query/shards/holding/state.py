@@ -1,4 +1,7 @@
-"""The progress record that a server commits with its shards' rows, and the check of which snapshots it can serve."""
+"""Track how current a server's shard replicas are, and check whether they can serve a reader's snapshot.
+
+The server commits this progress record in the same transaction as the rows.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Find the terms of a WHERE clause that compare a stored column with values that are the same for all rows."""
+"""Find WHERE terms such as `id = $1`, which compare a column with fixed values and so can narrow a read of shards."""
 
 from __future__ import annotations
 

@@ -36,7 +36,10 @@ _PARTS = {
 
 
 class PartEmitter(Emitter):
-    """Emits SQLite SQL for a pushed-down subquery or its merge query, with the given SQL as the only FROM item."""
+    """Emits SQLite SQL for either part of a distributed query: the subquery on the shards, or the final merge.
+
+    `rows` is the SQL of the FROM item from which that part reads its input.
+    """
 
     def __init__(self, catalog: Catalog, rows: str) -> None:
         super().__init__(catalog)

@@ -20,7 +20,7 @@ FEW_ROWS = 200
 class ChangedRows:
     """Reads a transaction's uncommitted changes to one sharded table.
 
-    Their SQLite table (`x17` for oid 17) has few indexes, so a join may need an indexed in-memory copy of it.
+    The SQLite table that holds the changes has few indexes, so a join may need an indexed in-memory copy of it.
     """
 
     def __init__(self, source: Source, oid: int) -> None:

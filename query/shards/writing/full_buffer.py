@@ -1,4 +1,7 @@
-"""Retry a commit while the replicated buffer of changes that await copying to their shards is full."""
+"""Retry a commit that was refused because the write buffer of sharded tables is full.
+
+Committed changes wait in that replicated buffer until they are copied to their shards, which frees space.
+"""
 
 from __future__ import annotations
 

@@ -11,7 +11,10 @@ from query.shards.snapshot import store_index
 
 
 class Registration:
-    """Registers the Raft log index at which a transaction or query began, so that nodes retain later shard changes."""
+    """Registers the Raft log index at which a transaction or query began.
+
+    While it is registered, nodes keep all later changes to sharded tables buffered, for conflict detection.
+    """
 
     __slots__ = ("_tools", "since")
 

@@ -80,13 +80,13 @@ class PushPullState:
         return MemberFacts(node_id, self.statement(node_id), None if held is None else held.signed)
 
     def page(self, node_ids: Sequence[NodeId]) -> tuple[MemberFacts, ...]:
-        """Return the gossip states of as many of these members, in order, as fit in one push-pull message."""
+        """Return these members' gossip states in order, stopping when one push-pull message is full."""
         facts = within(REPLY_BYTES_MAX, map(self.facts, node_ids))
         self.pages_full += len(facts) < len(node_ids)
         return facts
 
     def better(self, theirs: FactsDigest) -> MemberFacts | None:
-        """Return a member's liveness message or metadata record where newer than in the peer's digest, or None."""
+        """Return what this node knows about a member that is newer than the peer's digest shows, or None."""
         node_id = theirs.node_id
         statement = self.statement(node_id)
         if rank(statement) <= (theirs.incarnation, theirs.weight):

@@ -187,10 +187,10 @@ class DatagramCipher:
                 sender.keep_only(kept)
 
     def set_starts(self, starts: Mapping[NodeId, tuple[int, bytes]]) -> None:
-        """Set the (counter, nonce) that identifies each member's current process run, from the cluster state.
+        """Record each member's latest startup, as a (boot counter, nonce) from the cluster state, for replay checks.
 
-        Datagrams from a newly recorded run are accepted immediately even if its counter is lower, because a disk wipe
-        resets the counter.
+        Datagrams from a newly recorded startup are accepted immediately even if its counter is lower, because a disk
+        wipe resets the counter.
         """
         named = {node_id: (counter, _wire_nonce(nonce)) for node_id, (counter, nonce) in starts.items()}
         self._awaited |= {node_id: start for node_id, start in named.items() if self._named.get(node_id) != start}
@@ -267,9 +267,10 @@ class DatagramCipher:
     def _other_start(self, now: float, node_id: NodeId, start: _Start, generation: int) -> _Sender:
         """Return the decryption state for a sender that seems to have restarted, or raise `ProtocolError`.
 
-        The caller must still authenticate the datagram. A superseded run of the sender is rejected even if its boot
-        counter is higher, as it is after a disk wipe, because a replay would lock out the live node. The exception is a
-        run that the cluster state still records as current: it was superseded by mistake.
+        The caller must still authenticate the datagram. Datagrams from the sender's earlier processes are rejected,
+        because replaying one would lock out the live process. That holds even if they have a higher boot counter, as
+        they can after a disk wipe. The exception is the process that the cluster state records as current, which was
+        only mistaken for an earlier one.
         """
         known = self._senders.get(node_id)
         former = self._former.get(node_id, {}).get(start)

@@ -66,7 +66,7 @@ class HeardAt:
 
 @dataclass(frozen=True, slots=True)
 class OwnClaimContested:
-    """An alive message signed with this node's key came from another process: a clone, or a run before a disk wipe."""
+    """Event: another process signed an alive message as this node, either a clone or this node before a disk wipe."""
 
     incarnation: int
 

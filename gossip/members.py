@@ -113,7 +113,7 @@ class Member:
 
     @property
     def was_direct(self) -> bool:
-        """Return whether datagrams have passed both ways since the member last started."""
+        """Whether the member has been directly reachable by UDP, in both directions, since it last started."""
         return self.direct_boot == self.incarnation >> BOOT_SHIFT
 
     def note_direct_path(self) -> None:
@@ -134,7 +134,7 @@ class Member:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The member's announced address, its addresses in the cluster state, and the source of its last datagram."""
+        """The addresses to try for the member: self-announced, from the cluster state, and its last packet's source."""
         claim = self.claim
         claimed = (claim.body.address,) if claim is not None and claim.body.address else ()
         heard = (self.heard_from,) if self.heard_from else ()

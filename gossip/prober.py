@@ -250,7 +250,10 @@ class Prober:
             self._judgement.accuse(now, member, probe.evidence(now))
 
     def _may_judge(self, now: float, since: float) -> bool:
-        """Return whether this node may raise a suspicion: it does not appear isolated, counting TCP traffic too."""
+        """Return whether a failed probe may raise a suspicion. It may not if this node itself seems to be cut off.
+
+        Data received on any peer connection after `since` also shows that it is not cut off.
+        """
         if self._judgement.may_judge(now, since):
             return True
         is_heard = any(self._silent_s(member.node_id) < now - since for member in self._members)

@@ -118,10 +118,10 @@ NOTHING: Version = (0, 0)
 
 
 def first_version(boot_nonce: bytes) -> int:
-    """Return the version at which a node's metadata record starts after a restart, from its random startup nonce.
+    """Return a random first version number for a starting node's metadata record, derived from its boot nonce.
 
-    A disk wipe resets the boot counter. Peers report an older record that has a higher version, but they could not
-    distinguish two different records with the same version. A random start makes that collision unlikely.
+    A disk wipe resets the boot counter, so a fixed first version could give two different records the same version,
+    which peers could not detect. An old record with a higher version is harmless, because peers report it.
     """
     return 1 + int.from_bytes(boot_nonce[:3], "big")
 
@@ -245,7 +245,7 @@ class RecordStore:
         return True
 
     def _checked(self, signed: SignedRecord, public_key: bytes) -> NodeRecord | None:
-        """Verify and decode a signed metadata record. Return None if it is invalid or its id or version mismatch."""
+        """Verify and decode a signed metadata record. Return None if it is invalid or contradicts its envelope."""
         if not self._verify(public_key, SIGNING_DOMAIN, signed.record, signed.signature):
             return None
         try:

@@ -134,7 +134,7 @@ class Rounds:
         return self._relays.pop(sequence)
 
     def take_nacks(self, now: float) -> tuple[Relay, ...]:
-        """Return the indirect probes whose requester is now due a nack, and drop the expired ones."""
+        """Return the unanswered indirect probes for which a nack must be sent now, and drop the expired ones."""
         due = tuple(relay for relay in self._relays.values() if not relay.nacked and relay.nack_at <= now)
         for relay in due:
             relay.nacked = True

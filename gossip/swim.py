@@ -140,7 +140,7 @@ class Swim:
 
     @property
     def claim_is_told(self) -> bool:
-        """Whether the broadcast of this node's status (here, away or left) is over, or has no live recipient."""
+        """Whether this node has finished gossiping its status (here, away or left), or has no live peer to inform."""
         if not self._dissemination.telling(self._me):
             return True
         return not any(member.state in HEARING for member in self._members)

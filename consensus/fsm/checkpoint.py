@@ -181,9 +181,9 @@ def _check(disk: Disk, path: Path, connection: apsw.Connection, mark: Mark) -> N
 
 
 def _begin_reading(reader: apsw.Connection, worker: apsw.Connection) -> tuple[Head, int, int] | None:
-    """Start a read transaction for a checkpoint; return None if writes kept interfering.
+    """Open a read transaction that pins the state to be checkpointed, retrying if a write commits meanwhile.
 
-    Otherwise return the file's header row, and the WAL's total and checkpointed frame counts at that moment.
+    Return the file's header row and the WAL's total and checkpointed frame counts, or None if every try met a write.
     """
     for _ in range(TRIES):
         before, _ = _log_of(worker)

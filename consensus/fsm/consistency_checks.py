@@ -62,7 +62,7 @@ DIGEST = Method("ledger.part-digest", AskDigest, Digest, DIGESTS, Role.TRUSTED, 
 
 @dataclass(slots=True)
 class _LatestCheck:
-    """The Raft index and local data hash from the latest comparison of one state machine across replicas."""
+    """This node's hash of one state machine's data at a Raft index, kept for peers that check for divergence."""
 
     index: int = 0
     digest: bytes = b""
@@ -119,7 +119,7 @@ class ConsistencyChecker:
             await news.wait()
 
     def _parts(self) -> dict[str, tuple[StoredPart, Ledger | HostedGroup]]:
-        """Return each file-backed sub-state-machine with its Raft group, by name."""
+        """Return the state machines whose files are compared across nodes, by name, each with its Raft group."""
         hosted = () if self._groups is None else self._groups.hosted.values()
         return {
             **{name: (part, self._ledger) for name, part in self._ledger.state.stored_parts.items()},
@@ -143,7 +143,7 @@ class ConsistencyChecker:
                         await self.propose(part.name)
 
     async def propose(self, part: str) -> None:
-        """Make all nodes compare their digests of a sub-state-machine now. Raises as `Ledger.propose`."""
+        """Make all nodes compare hashes of a state machine's data to find divergence. Raises as `Ledger.propose`."""
         _, log = self._parts()[part]
         await log.propose(ForPart(part, CHECK), deadline=trio.current_time() + PROPOSE_S)
 

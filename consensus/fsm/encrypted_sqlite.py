@@ -54,12 +54,12 @@ def connect(path: str, key: bytes, *, cache_bytes: int = CACHE_BYTES) -> apsw.Co
 
 
 def connect_to_read(path: str, key: bytes, *, vfs: str | None = None) -> apsw.Connection:
-    """Open an encrypted file read-only from another process than the writer's, attached as the database `store`.
+    """Open an encrypted SQLite file for reading while another process writes to it.
 
-    `main` and `temp` are writable. `vfs` creates temporary files and must encrypt them; without it they stay in memory.
-
-    The writer must open the file first, because only it checks for crash damage. This connection needs only the locks
-    on the WAL index, so it holds none that `sync` could release.
+    The file is attached read-only as the database `store`; `main` and `temp` are writable. `vfs` creates temporary
+    files and must encrypt them; without it they stay in memory. The writer must open the file first, because only it
+    checks for crash damage. This connection needs only the locks on the WAL index, so it holds none that `sync` could
+    release.
     """
     connection = apsw.Connection(":memory:", apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI, vfs)
     try:

@@ -9,9 +9,9 @@ from consensus.fsm.parts import StoredPart
 
 
 class PartBatch:
-    """A context that holds one transaction for each file-backed sub-state-machine that a batch of entries touches.
+    """A context manager in which a batch of Raft entries shares one transaction per SQLite file that it changes.
 
-    It is entered for every batch and most touch none, so one instance is reused and transactions open lazily.
+    Most batches change no file, so one instance is reused and transactions open lazily.
     """
 
     def __init__(self) -> None:
@@ -29,7 +29,7 @@ class PartBatch:
             self.end(kind, error, trace)
 
     def begin(self, part: StoredPart) -> None:
-        """Open a transaction for a sub-state-machine that is about to apply an entry, if it has disk space."""
+        """Open the transaction that a batch of Raft entries shares on a state machine's file, if the disk has room."""
         if self._is_open and part.name not in self._parts and part.has_room:
             self._parts[part.name] = batch = part.batch()
             batch.__enter__()

@@ -56,7 +56,7 @@ class Part(Protocol):
         """Raise DamagedError unless `snapshot` could have written these bytes; change nothing."""
 
     def restore(self, payload: bytes) -> None:
-        """Restore the state from a Raft snapshot. If the local file lacks it, request a peer's copy via `wanted`.
+        """Restore the state from a Raft snapshot. If the local file is too old, set `wanted` to fetch a peer's copy.
 
         Raises:
             DamagedError: The payload is not a valid snapshot.
@@ -69,7 +69,7 @@ class StoredPart(Part, Protocol):
 
     @property
     def wanted(self) -> tuple[int, int] | None:
-        """The index and term of a Raft entry that the local file lacks, and a peer's copy must supply; or None."""
+        """The Raft index and term that a peer's copy must reach to replace this outdated file; None if not outdated."""
 
     def go_without(self, term: int) -> None:
         """Accept data loss in a forced recovery: use the local file instead of waiting for a peer's copy. Blocks.
@@ -97,7 +97,7 @@ class StoredPart(Part, Protocol):
 
     @property
     def has_room(self) -> bool:
-        """Whether the disk has space to apply a batch of Raft entries; all are rolled back if it runs out."""
+        """Whether the disk has space to apply several Raft entries in one transaction, which a full disk would undo."""
 
     @property
     def is_grown(self) -> bool:
@@ -111,7 +111,7 @@ class StoredPart(Part, Protocol):
         """
 
     def take_view(self) -> PartView | None:
-        """Return the read snapshot taken for the latest cross-replica consistency check; None if it is not new."""
+        """Return the read snapshot that is waiting to be hashed and compared across replicas, only once; else None."""
 
     on_damage: Callable[[DamagedError], None]
     """Called when the file is found to be damaged. The node must restart, and then fetches a copy."""
@@ -123,7 +123,10 @@ class StoredPart(Part, Protocol):
         """Checkpoint the file, so that all entries applied so far survive a power loss. Call it in a thread."""
 
     def mind_long_log(self) -> None:
-        """Require another checkpoint, with writes paused, if the last left a long write-ahead log to truncate."""
+        """Schedule truncating a long write-ahead log after a checkpoint, so that no write blocks the event loop on it.
+
+        The truncation is done by one more checkpoint, with writes paused.
+        """
 
     def give(self) -> Callable[[], PartCopy]:
         """Return a function that copies the current state. It is slow: run it in a thread while applying continues.
@@ -150,7 +153,7 @@ class MigratedPart(Protocol):
     def move_in(self, payload: bytes, at: int) -> bytes:
         """Migrate the data in an old-format Raft snapshot at index `at` into the state machine's own file.
 
-        Return the log position that stands for that data in current snapshots.
+        Return the snapshot in the current format, which holds only the file's log position.
         """
 
 
@@ -158,10 +161,9 @@ class MigratedPart(Protocol):
 class GaplessPart(Protocol):
     """A file-backed state machine whose Raft entries are valid only if no earlier ones were lost.
 
-    After a forced recovery (`freecloud recover`) continued without its file, it refuses entries of older terms.
-
-    The log before that recovery no longer reproduces its state, so no peer may catch up from there
-    (`consensus.replica.group_serving`).
+    A forced recovery (`freecloud recover`) may accept the loss of its file, which leaves a gap in its history. It then
+    refuses entries from terms before the gap. Replaying the older log no longer reproduces its state, so peers must not
+    catch up from that log (`consensus.replica.group_serving`).
     """
 
     @property

@@ -168,9 +168,9 @@ class SqlitePart(Generic[TablesT]):
 
     @contextmanager
     def batch(self) -> Iterator[None]:
-        """Run the block in one transaction, and discard the file if beginning or committing finds damage.
+        """Run the block in one SQLite transaction, and discard the file if BEGIN or COMMIT finds it corrupt.
 
-        An error raised inside the block does not discard it, because it may concern another sub-state-machine.
+        An error raised inside the block does not discard the file, because it may come from another state machine.
         """
         within: BaseException | None = None
         try:

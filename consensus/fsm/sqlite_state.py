@@ -298,7 +298,7 @@ class SqliteState:
         return self._logged_pages > self._log_pages_max and not (self._is_changing or self._is_deferred)
 
     def mind_long_log(self) -> None:
-        """Require another checkpoint before any write if the last one left a long WAL to truncate.
+        """If a checkpoint left a long WAL, hold back writes until another background checkpoint has truncated it.
 
         Otherwise the next transaction would truncate the WAL, blocking the event loop for a millisecond per MiB. Call
         this on the writer's thread.

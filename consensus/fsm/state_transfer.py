@@ -292,7 +292,10 @@ class StateTransfers:
         return MissingError(what) if now < since + STALL_S else RefusedError(what, code=FOREIGN)
 
     def _make_room(self, asker: NodeId, part: str) -> None:
-        """Before copying a file for a peer, delete idle earlier copies of it, and idle others if at the limit."""
+        """Delete temporary file copies that no peer is downloading, before making a new copy for a peer.
+
+        Idle copies of the same file are always deleted; copies of other files only if there are too many.
+        """
         for number, given in list(self._given.items()):
             given.readers.pop(asker, None)  # a peer fetches one copy at a time
             if given.is_idle and (given.part == part or len(self._given) >= COPIES_MAX):

@@ -97,7 +97,7 @@ class HostedGroup:
         self._ledger.host.wake(self.number)
 
     def note_members(self) -> None:
-        """After the members or the leader changed, update the peers to fetch the log from and pending proposals."""
+        """Handle a change of members or leader: refresh the peers to fetch the log from, and redirect proposals."""
         self._ledger.host.refresh_sources(self.number)
         self._proposals.note_change()
 

@@ -35,7 +35,7 @@ LIVENESS = Codec(Limits(total_bytes_max=8192, items_max=256))
 
 @dataclass(frozen=True, slots=True)
 class Lull:
-    """The term and commit index at which an idle Raft group's leader went to sleep (stopped its timers)."""
+    """A heartbeat item saying that an idle Raft group's leader stopped its timers at this term and commit index."""
 
     group: int
     term: int
@@ -62,9 +62,9 @@ class Asleep:
 @LIVENESS.message("groups.compare")
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """A message with the sender's applied index in each idle Raft group that it copies without being a member.
+    """Asks a peer to compare applied indexes in idle Raft groups, so that whichever node is behind catches up.
 
-    Whichever of the two nodes is behind then catches up.
+    It lists the groups that the sender copies without being a member, because their leaders never contact it.
     """
 
     copies: tuple[Progress, ...]
@@ -147,9 +147,9 @@ class Liveness:
                     self._rouse(now, number)
 
     def _follow(self, now: float, leader: NodeId, lulls: Sequence[Lull]) -> bool:
-        """Pause or wake local followers to match a leader's list of its idle Raft groups.
+        """Handle a leader's list of its idle Raft groups: stop their timers here, and wake groups no longer listed.
 
-        Return whether all listed groups are now paused on this node.
+        Return whether all listed groups are now asleep on this node.
         """
         told = {lull.group: lull for lull in lulls}
         unlike, asleep = [], 0

@@ -21,10 +21,10 @@ ARC = PARTITIONS // len(SLOTS)
 
 
 def wished_voters(slot: int, ledger: LedgerState, voters: Container[NodeId] = ()) -> frozenset[NodeId]:
-    """Return a group's desired voters according to the local cluster state.
+    """Return the nodes that should be a Raft group's voters, according to the local cluster state.
 
-    A current voter that is marked out stays if no node can replace it. So does one that is stopped with `freecloud
-    down`, if fewer than `VOTERS_KEPT` would remain.
+    A voter that has been down too long stays if no node can replace it. A voter stopped with `freecloud down` stays if
+    fewer than `VOTERS_KEPT` voters would remain.
     """
     members = {node_id: member for node_id, member in ledger.active_members().items() if is_eligible(member)}
     left: dict[NodeId, None] = {}

@@ -56,7 +56,7 @@ Step = Enrol | Seals | Change | HandOver | Wait
 
 
 def seals_of(ledger: LedgerState) -> Seals:
-    """Return the oldest generation of the data encryption key that the local cluster state allows for new data."""
+    """Return the Raft entry that makes a group refuse new data encrypted ("sealed") with an outdated or retired key."""
     newest = ledger.newest_key("data")
     generation = 0 if newest is None else newest.generation + newest.retire
     return Seals(1 if ledger.mesh is None else ledger.mesh.epoch, generation)

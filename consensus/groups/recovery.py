@@ -35,7 +35,7 @@ RECOVERY = Codec()
 
 @dataclass(frozen=True, slots=True)
 class Remains:
-    """A surviving node's log position and status in one group, reported for recovery."""
+    """What remains of a Raft group on one node (log position and status), used to plan a recovery from quorum loss."""
 
     node_id: NodeId
     group: int
@@ -119,7 +119,10 @@ class GroupRecovery:
         server.register(NEXT_EPOCH, self._serve_next_epoch)
 
     async def run(self) -> None:
-        """Keep recording Raft groups' forced recoveries in the cluster state, in case their initiator crashed."""
+        """Watch for Raft groups that were recovered from quorum loss, and record each recovery in the cluster state.
+
+        This covers for a node that ran a recovery and crashed before recording it.
+        """
         while True:
             news = self._groups.news
             try:
@@ -130,7 +133,10 @@ class GroupRecovery:
                 await news.wait()
 
     async def tell_ledger(self, *, deadline: float) -> None:
-        """Record local Raft groups' forced recoveries that the cluster state lacks. Raises as `Ledger.propose`."""
+        """Update the cluster state (the ledger) for each local Raft group recovered from quorum loss, if still needed.
+
+        Raises as `Ledger.propose`.
+        """
         for slot, hosted in tuple(self._groups.hosted.items()):
             if hosted.group.epoch > hosted.group.noted_epoch:
                 await self._ledger.propose(for_directory(NoteEpoch(slot, hosted.group.epoch)), deadline=deadline)

@@ -42,7 +42,7 @@ The interval is short because a client is waiting.
 
 
 class SleepingGroup(Group):
-    """A Raft group that stops its timers while idle. It only copies the log until `admit` lets it take part.
+    """A Raft group that stops its timers while idle. Until `admit` lets this node vote, it only copies the log.
 
     Args:
         record: The group's record in the cluster state.
@@ -127,7 +127,7 @@ class SleepingGroup(Group):
             self._stand_at = self._core.now
 
     def _stand(self, now: float) -> None:
-        """Campaign in a new group as if its leader had failed. The usual voting rules apply."""
+        """Stand for election in a new Raft group without waiting a full timeout. The usual voting rules apply."""
         self._stands_left -= 1
         if self._replica is None or self._replica.raft.term or not self._stands_left:
             self._stand_at = ASLEEP
@@ -184,7 +184,7 @@ class SleepingGroup(Group):
 
     @property
     def lull(self) -> tuple[int, int] | None:
-        """The term and commit index if this node is a sleeping leader; otherwise None."""
+        """The term and commit index if this node is an idle leader that has stopped its timers; otherwise None."""
         if self._replica is None or not (self.is_asleep and self.is_leader):
             return None
         return self._replica.raft.term, self._replica.raft.commit

@@ -36,9 +36,10 @@ GROUP = Codec()
 @GROUP.message("group.enrol")
 @dataclass(frozen=True, slots=True)
 class Enrol:
-    """The entry that records the id of a node's on-disk Raft log store, so that a wiped store is detected.
+    """The Raft entry that registers the id of a node's on-disk log, so that the group can detect a later disk wipe.
 
-    Only the leader appends it, while the node is outside the configuration, so its old store's votes no longer matter.
+    Only the leader appends it, while the node is outside the configuration, so votes cast with a lost log no longer
+    matter.
     """
 
     node_id: NodeId
@@ -48,7 +49,7 @@ class Enrol:
 @GROUP.message("group.seals")
 @dataclass(frozen=True, slots=True)
 class Seals:
-    """Makes the group refuse data that was encrypted under a data key older than `generation`."""
+    """The Raft entry that makes a group refuse new data encrypted ("sealed") with a key older than `generation`."""
 
     epoch: int  # the cluster state's epoch, because a recovery may lose key generations
     generation: int
@@ -65,7 +66,7 @@ class GroupSnapshot:
 
 
 def for_group(change: Enrol | Seals) -> ForPart:
-    """Wrap a node's log store id, or a retirement of encryption keys, in an entry for a Raft group's own log."""
+    """Wrap a Raft group's own bookkeeping (registering a node's log id, or retiring encryption keys) in a log entry."""
     return ForPart(OWN, GROUP.encode(change))
 
 
@@ -128,7 +129,7 @@ class GroupState:
         return result
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return no node restarts for these entries, because only the cluster state's Raft log records restarts."""
+        """Return an empty mapping: node restarts are recorded in the cluster state's Raft log, never in this log."""
         return {}
 
     def advance(self, index: int) -> None:
@@ -195,7 +196,10 @@ class GroupState:
         return 0
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """Do nothing: unlike SQL entries, the object index's entries stay valid after a recovery lost earlier data."""
+        """Do nothing. This startup hook is for state machines, such as SQL, whose entries are invalid after data loss.
+
+        The object index's entries stay valid even if a forced recovery lost earlier ones.
+        """
 
     def go_without(self, term: int) -> None:
         if self.part.wanted is not None:

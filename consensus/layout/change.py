@@ -208,7 +208,7 @@ def _thinned(
 
 
 def _crowd(row: Row, members: Sequence[Holder], *, limit: int, copies: int) -> Row:
-    """Return the nodes of which one must drop its copy of a partition; empty if there is no surplus copy.
+    """Return the candidate nodes for dropping a partition's surplus copy; empty if it has no surplus.
 
     A copy is surplus if it exceeds the per-zone limit or the replication factor.
     """
@@ -243,7 +243,7 @@ def _rows(standing: _CurrentPlacement, held: Sequence[Bits]) -> list[Row]:
 
 
 def _table(previous: Layout | None, members: Sequence[Holder], rows: Sequence[Row], made_for: bytes) -> Layout:
-    """Build the next partition table from each partition's desired nodes, starting a move where they are new."""
+    """Build the next partition table, starting a move for each partition that is not on its desired nodes."""
     nodes = tuple(member.node_id for member in members)
     if previous is None:
         return Layout(1, nodes, tuple(Place(row, (), 1) for row in rows), made_for)

@@ -108,7 +108,7 @@ class LayoutDuty:
 
 
 def stuck_moves(table: Layout, members: Collection[Holder]) -> Moves:
-    """Return the partition moves with a destination that is full and does not already hold the partition."""
+    """Return the partition moves that should be cancelled, because a node that must receive the data is full."""
     full = {member.node_id for member in members if not member.takes}
     indexes = {index for index, node_id in enumerate(table.nodes) if node_id in full}
     if not indexes:

@@ -86,7 +86,10 @@ def exact_shares(rooms: Sequence[ShareBounds], zone_most: Mapping[str, int], tot
 
 
 def _lowest(held: Callable[[int], int], wanted: int, highest: int) -> int:
-    """Binary-search for the lowest integer at which the rising function `held` reaches `wanted`; else `highest`."""
+    """Binary-search for the lowest fill level at which the nodes hold `wanted` partition copies, up to `highest`.
+
+    `held` returns how many they hold at a level; each node's share is proportional to the level times its weight.
+    """
     low, high = 0, highest
     while low < high:
         middle = (low + high) // 2

@@ -185,7 +185,7 @@ class LayoutState:
         return done()
 
     def _end(self, moves: Mapping[int, int]) -> None:
-        """Complete those of `moves` whose incoming replicas have all received the partition."""
+        """Mark each of these partition moves as finished if all its destination nodes have received the data."""
         table = self.table
         assert table is not None, "it moves"
         ended = {}
@@ -197,7 +197,7 @@ class LayoutState:
         self._become(table.finished(ended))
 
     def _become(self, table: Layout) -> None:
-        """Install a partition table, and keep nodes' reports of received partitions only for unchanged moves."""
+        """Switch to a new partition table, and forget the progress of any partition move that it ends or changes."""
         before, self.table = self.table, table
         self._awaited.clear()
         if before is None or before is table:

@@ -71,7 +71,10 @@ def put_secret(facts: Facts, entry: PutSecret, context: Context) -> Result:
 
 
 def old_seal(facts: Facts, generation: int) -> Refused | None:
-    """Return a refusal if this data key generation is outdated or retired. Generation 0 (unencrypted) always passes."""
+    """Return a refusal if data was encrypted ("sealed") with an outdated or retired generation of the data key.
+
+    Generation 0 means unencrypted, and always passes.
+    """
     newest = facts.newest_key("data") if generation else None
     if not generation or (newest is not None and newest.generation == generation and not newest.retire):
         return None

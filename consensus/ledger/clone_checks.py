@@ -50,7 +50,10 @@ class CloneGuard:
         self.doubted = doubted
 
     def peer_facts(self, machine: StateMachine) -> PeerFacts:
-        """Return Raft's lookup of members' identities, in which this node cannot vote while it may be a clone."""
+        """Return the function with which Raft looks up each member's identity and right to vote.
+
+        It denies this node the vote while the node is suspected to be a clone.
+        """
         known = peer_facts(machine)
 
         def fact_of(node_id: NodeId) -> PeerFact | None:
@@ -62,7 +65,10 @@ class CloneGuard:
 
 
 def fenced_error(event: Fenced) -> FencedError:
-    """Convert a fencing event to an error: `fenced.clone` stops the node, and `fenced.diverged` makes it resync."""
+    """Return the error for a node that is shut out of Raft because a clone replaced it or its log diverged.
+
+    `fenced.clone` stops the node, and `fenced.diverged` makes it resync.
+    """
     if event.is_replaced:
         return FencedError(
             "another copy of this node has taken its place",

@@ -52,7 +52,7 @@ LOOK_EVERY_S = 30.0
 
 
 class GossipStatus(Enum):
-    """A member's gossip status, as the leader's housekeeping needs it."""
+    """A member's liveness according to gossip, from which the Raft leader chooses voters and records failures."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -209,9 +209,10 @@ class Duties:
     def _reap(
         self, now: float, state: LedgerState, members: Mapping[NodeId, Member], seen: Mapping[NodeId, MemberObservation]
     ) -> Iterable[Entry]:
-        """Yield removals of new members not seen alive within ten minutes, or an hour if at a hosting provider.
+        """Yield entries that remove members that joined but never came online.
 
-        This uses monotonic time within this leadership, so that a wall-clock jump cannot remove a new member.
+        A member gets ten minutes, or an hour at a hosting provider. The time is measured on this leader's monotonic
+        clock, so that a wall-clock jump cannot remove a new member.
         """
         unseen = {
             node

@@ -87,7 +87,10 @@ class Admit:
 @LEDGER.message("ledger.remove-member", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class RemoveMember:
-    """Removes a member, unless one of the nodes in `relies_on`, which must remain, has been removed meanwhile."""
+    """The Raft entry that removes a member from the cluster.
+
+    `relies_on` lists the nodes whose votes or data make that safe. The entry is refused if one was removed meanwhile.
+    """
 
     node_id: NodeId
     reason: str
@@ -129,7 +132,7 @@ class RegisterBoot:
 @LEDGER.message("ledger.mark-seen")
 @dataclass(frozen=True, slots=True)
 class MarkSeen:
-    """The leader saw these members alive for the first time."""
+    """The Raft entry that records that new members have come online, so that they are not removed as failed joins."""
 
     node_ids: tuple[NodeId, ...]
 
@@ -249,7 +252,10 @@ class Assign:
 @LEDGER.message("ledger.unassign")
 @dataclass(frozen=True, slots=True)
 class Unassign:
-    """The Raft entry that removes an app replica; a conflict unless `index` is the log index that assigned it."""
+    """The Raft entry that removes an app replica from its node.
+
+    To reject stale plans, `index` must be the log index of the entry that assigned the replica.
+    """
 
     replica_id: str
     index: int
@@ -297,10 +303,10 @@ class RemoveSecret:
 @LEDGER.message("ledger.for-part", version=2, upgrades={1: lambda fields: [*fields, 0]})
 @dataclass(frozen=True, slots=True)
 class ForPart:
-    """An opaque entry for a sub-state-machine (`consensus.fsm.parts`).
+    """A Raft entry that carries an opaque command for one sub-state-machine ("part"), such as the storage layout.
 
     It is refused as `key.old` if it refers to data encrypted under an outdated or retired data key, because a removed
-    member may know that key.
+    member may know that key. See `consensus.fsm.parts`.
     """
 
     part: str

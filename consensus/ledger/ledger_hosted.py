@@ -44,7 +44,10 @@ class AdmitHosted:
 @HOSTED.message("hosted.set-listed")
 @dataclass(frozen=True, slots=True)
 class SetListed:
-    """The Raft entry that records which trusted members a node at a hosting provider accepts when it starts."""
+    """The Raft entry that records the initial peer list of a node at a hosting provider.
+
+    These are the trusted members that the node accepts when it starts with an empty disk.
+    """
 
     node_id: NodeId
     listed: tuple[NodeId, ...]

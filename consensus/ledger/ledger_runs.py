@@ -78,7 +78,7 @@ class RunRecord:
 
     @property
     def run_id(self) -> str:
-        """The name of this job execution and its log, APP.JOB.NUMBER. It never matches a replica id (no dots)."""
+        """The name of this job execution and its log, APP.JOB.NUMBER. Replica ids have no dots, so they never clash."""
         return f"{self.app}.{self.job or 'release'}.{self.number}"
 
     @property
@@ -115,9 +115,9 @@ class AppRuns:
         return next(reversed(self.release_runs(release)), None)
 
     def retryable(self, release: int) -> RunRecord | None:
-        """Return the sole attempt at a release's pre-rollout command if it failed before the command could start.
+        """Return the failed attempt at a release's pre-rollout command if another node may retry it; otherwise None.
 
-        Another node may then try.
+        Only a first attempt may be retried, and only if it failed before the command could start.
         """
         runs = self.release_runs(release)
         return runs[0] if len(runs) == 1 and runs[0].state is RunState.FAILED and not runs[0].token else None
@@ -186,9 +186,10 @@ class RestartApp:
 @RUNS.message("runs.restore-release")
 @dataclass(frozen=True, slots=True)
 class RestoreRelease:
-    """Add a release from a backup under its old number. An app's current release comes first and creates the app.
+    """The Raft entry that restores an app release from a backup, under its old number.
 
-    The release command counts as attempted in the same step, so that no leader can run it again.
+    The app's current release is restored first, which creates the app. The release's pre-rollout command is marked as
+    attempted in the same step, so that no leader can run it again.
     """
 
     app: App

@@ -228,7 +228,10 @@ class ServicesState:
         return done()
 
     def _in_use(self, record: ServiceRecord, context: Context) -> Result | None:
-        """Return a refusal if a provider's container runs a member, or another node is creating or deleting it."""
+        """Return a refusal if a container at a hosting provider is in use and must not be changed; otherwise None.
+
+        It is in use while its node is a cluster member, or while another node is creating or deleting it.
+        """
         facts = self._facts()
         if facts.active(record.node_id):
             return _changed(record)

@@ -53,7 +53,7 @@ class SiteRecord:
 @SITES.message("sites.put")
 @dataclass(frozen=True, slots=True)
 class PutSite:
-    """The Raft entry that records an app's static site at a hosting provider; with a URL, as deployed.
+    """The Raft entry that records an app's static site at a hosting provider. A site with a URL counts as deployed.
 
     It is a compare-and-set: the site recorded so far must have the name `previous` ("" if there is none).
     """

@@ -48,7 +48,10 @@ class Phase(Enum):
 
 @dataclass(frozen=True, slots=True)
 class LastReport:
-    """An idle node's capacity, healthy app replicas and workload digest, from before its provider suspended it."""
+    """A node's last status report, which stands in for live ones while its hosting provider has suspended the node.
+
+    It holds the node's capacity, its healthy app replicas, and a hash of the work assigned to it.
+    """
 
     orders: bytes = b""  # the digest of its orders
     capacity: bytes = b""  # its encoded report without replicas; opaque here
@@ -76,7 +79,7 @@ class SleepRecord:
         return self.awake_ms if self.counted_ms >= start else max(0, self.counted_ms + PROVIDER_IDLE_MS - start)
 
     def counted(self, now_ms: int) -> SleepRecord:
-        """Return this record with the node's monthly awake time extended for traffic that reached it at `now_ms`."""
+        """Return a copy with the node's monthly uptime increased, because traffic at `now_ms` keeps the node awake."""
         if now_ms <= self.counted_ms:
             return self
         added = min(PROVIDER_IDLE_MS, now_ms - self.counted_ms) if self.counted_ms else PROVIDER_IDLE_MS
@@ -114,7 +117,7 @@ class StartWaking:
 @SLEEP.message("sleep.mark-awake")
 @dataclass(frozen=True, slots=True)
 class MarkAwake:
-    """The Raft entry that records that a node which its hosting provider suspends when idle is connected.
+    """The Raft entry that marks a node as awake and connected, for nodes that a hosting provider suspends when idle.
 
     It is repeated while the node stays awake, to count its running hours.
     """
@@ -186,7 +189,10 @@ class SleepState:
 
     @property
     def asleep(self) -> dict[NodeId, int]:
-        """The members that their provider suspended or that failed to wake, and since when. They are not dialled."""
+        """The members suspended by their hosting provider, each with the time at which it entered its current state.
+
+        Members that failed to wake are included. Other nodes do not connect to any of them.
+        """
         resting = (Phase.ASLEEP, Phase.FAILED)
         return {node_id: record.since_ms for node_id, record in self.nodes.items() if record.phase in resting}
 

@@ -183,7 +183,10 @@ class LedgerState:
             self._look_ahead()
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return the node startups that these unapplied Raft entries would record if committed. Raises as `apply`."""
+        """Find the node startups recorded in these unapplied Raft entries, so Raft can already reject stale peers.
+
+        Startups that applying would refuse are left out. Raises as `apply`.
+        """
         trial = Facts(self._facts.limits)
         trial.members.update(self.members)
         starts = {}
@@ -200,7 +203,7 @@ class LedgerState:
 
     @property
     def is_complete(self) -> bool:
-        """Whether no sub-state-machine awaits a peer's copy of its SQLite file, so that entries can be applied."""
+        """Whether entries can be applied: False while a state machine's SQLite file must be fetched from a peer."""
         return all(part.wanted is None for part in self.stored_parts.values())
 
     @property

@@ -33,7 +33,10 @@ VAULT = Codec(Limits(total_bytes_max=1 << 21))
 
 @dataclass(frozen=True, slots=True)
 class VaultEntry:
-    """One encrypted credential in the vault, with a readable copy of the metadata that its ciphertext authenticates."""
+    """One encrypted credential in the vault, with a plaintext copy of its metadata for checks that need no key.
+
+    The ciphertext authenticates the same metadata.
+    """
 
     name: str
     revision: int

@@ -181,7 +181,10 @@ class Out:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """Records that a node's Raft log was reset. A clone of the node may still run the app replicas assigned earlier."""
+    """Records the log index at which a node came back without its old Raft state (its "memory").
+
+    The scheduler needs it because a clone of the node may still run the app replicas assigned before that index.
+    """
 
     node_id: NodeId
     index: int  # of the entry that registered the new log

@@ -143,7 +143,7 @@ class Recovery:
         return tuple(sorted(found, key=lambda survivor: survivor.rank, reverse=True))
 
     def take_output(self) -> None:
-        """Wake the RPC handlers that wait for a recovery's number to reach the disk; called after each Raft step."""
+        """Wake the disaster-recovery RPC handlers that wait for a Raft log write; called after each Raft step."""
         if self._moved is not None:
             self._moved.set()
             self._moved = None

@@ -313,7 +313,10 @@ def is_disk_failure(error: BaseException) -> bool:
 
 
 def is_unreadable(error: DiskError) -> bool:
-    """Return whether a read hit unreadable data. That means one damaged copy; only write errors mean a failed disk."""
+    """Return whether a read failed because the stored data is unreadable.
+
+    Such an error means only that this copy of the data is damaged. Only write errors mean that the disk has failed.
+    """
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in _UNREADABLE
 
 

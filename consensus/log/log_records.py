@@ -112,7 +112,7 @@ class Recovered:
 
 
 def recovered_from(first: GroupWrite) -> Recovered:
-    """Return the state that a new Raft group would read from disk at startup if its log held only this write."""
+    """Build a new Raft group's startup state from its first log write, without reading the log back from disk."""
     return Recovered(first.hard_state or HardState(0, None), 0, first.entries, first.commit, first.epoch)
 
 
@@ -147,9 +147,9 @@ class GroupLog:
         return records
 
     def carried(self, records: Iterable[Record]) -> list[Record]:
-        """Return copies of the group's uncompacted entries in `records`, to re-append so old segments can be deleted.
+        """Return records that carry the group's live entries to the log's end, so that old segments can be deleted.
 
-        The copies are in reverse order, so that any part that survives a power cut is contiguous with the next entry.
+        The entries are taken from `records`, newest first, so that a write cut short by a power loss leaves no gap.
 
         Raises:
             DamagedError: An entry is missing from `records`.

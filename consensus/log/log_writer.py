@@ -145,7 +145,10 @@ class LogWriter:
         return partial(self._store.write, batch, self._store.seal(batch))
 
     async def _see_through(self) -> None:
-        """Write batches until compaction or low space needs attention. While the disk is full, return periodically."""
+        """Keep writing batches to the log, and return when the caller must compact it or handle low disk space.
+
+        While the disk is full, return periodically.
+        """
         await trio.lowlevel.checkpoint_if_cancelled()  # writes may follow each other indefinitely
         self._go_on()
         if not self.read_only:
@@ -169,7 +172,7 @@ class LogWriter:
             self._is_idle = True
 
     def _is_routine(self) -> bool:
-        """Return whether writes can continue without the `run` task: no compaction is queued and the disk has room."""
+        """Return whether the next log write can start directly: no compaction is queued and the disk has room."""
         return not (self._compactions or self.read_only or self._store.low_space)
 
     def _ended(self) -> None:

@@ -254,7 +254,7 @@ class SegmentCipher:
         return raw
 
     def _opens(self, frame: _Frame) -> bool:
-        """Return whether a log record decrypts after a one-bit repair, as a wrong bit may fix the CRC by chance."""
+        """Return whether a log record decrypts. This confirms a one-bit repair, because a CRC can match by chance."""
         try:
             self._cipher.decrypt(frame.nonce, frame.body, self._bound(frame.packed, frame.offset))
         except InvalidTag:

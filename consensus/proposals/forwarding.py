@@ -52,10 +52,10 @@ class RelaySelector:
         return to
 
     def onward(self, proposer: NodeId, caller: NodeId) -> NodeId | None:
-        """Return the next hop for requests relayed by `caller`, or None if this node must accept or refuse them.
+        """Return the node to forward relayed proposals to, or None if this node must accept or refuse them itself.
 
-        The second relay forwards only to the leader known to its own Raft replica. That prevents loops, because a
-        deposed leader knows of a later term.
+        If they have already passed one relay, they go only to the leader known to this node's own Raft replica. That
+        prevents loops, because a deposed leader knows of a later term.
         """
         group, leader = self._group, self._group.leader
         if group.is_leader or leader is None or leader in (caller, proposer):

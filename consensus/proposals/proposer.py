@@ -333,7 +333,10 @@ class Proposer:
             self._end(job, Expired(self._leader, self._reason_of(job)))
 
     def _reason_of(self, job: Request) -> str:
-        """Return why a proposal could not be sent or, if it awaits a Raft client session, why none could be opened."""
+        """Return why a proposal is stuck, for its error message.
+
+        If it is waiting for a Raft client session, return why opening that session is stuck.
+        """
         opening = next((other for other in self._jobs if other.token is None), None)
         return opening.reason if job.is_queued and opening is not None else job.reason
 

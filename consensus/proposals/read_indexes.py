@@ -125,7 +125,7 @@ class ReadIndexes:
         return [leader, *others]
 
     def tell_lease(self) -> None:
-        """Pass the expiry of this leader's read lease to the `on_lease` callback if it has changed.
+        """Report a change in the leader's read lease to `on_lease`, so that SQL knows when it may read locally.
 
         Call this before sending Raft messages, because one may invalidate the lease: it may transfer leadership, or
         reveal a commit that is not yet applied locally.

@@ -113,7 +113,7 @@ class Core:
 
     @property
     def heartbeat_s(self) -> float:
-        """The heartbeat interval. It is never scaled, because a follower with fast links keeps its short timeout."""
+        """The heartbeat interval. It does not grow on slow links, because some followers may keep short timeouts."""
         return self.config.heartbeat_s
 
     @property

@@ -122,7 +122,7 @@ class Election:
         return self._skipped <= RELUCTANT_TIMEOUTS
 
     def note_elected(self) -> None:
-        """Reset, after winning an election, the count of timeouts in which this replica let others campaign first."""
+        """Handle an election win: reset the count of campaigns that this replica skipped because its disk was full."""
         self._skipped = 0
 
     def start_pre_vote(self) -> VoteResult:

@@ -67,9 +67,9 @@ class Fences:
         return why is None
 
     def is_foreign(self, mark: ReplicaMark) -> bool:
-        """Return whether a node's log has another id than the cluster state records for it, as after a disk wipe.
+        """Return whether a node's log id differs from the id that the cluster state records, as after a disk wipe.
 
-        Return False if a log entry newer than that cluster state made the node a voter.
+        Return False if a later log entry made the node a voter, because the recorded id may then be out of date.
         """
         if self._known.get(mark.node_id, mark).store_id == mark.store_id:
             return False

@@ -130,11 +130,11 @@ class ReplicaMark:
     """
 
     def remembers(self, known: ReplicaMark) -> bool:
-        """Return whether the sender's disk remembers `known`, its latest process start according to the cluster state.
+        """Return whether the sender's history of startups includes `known`, the latest one that the cluster recorded.
 
-        If not, the sender runs on an old copy of its disk. Start counters alone cannot show this: a stale copy that is
-        restarted often enough overtakes the recorded counter. A start older than the sender's whole list of earlier
-        starts (`follows`) is accepted, because the local cluster state may be lagging.
+        If not, the sender runs on an old copy of its disk. Boot counters alone cannot show this: a stale copy that is
+        restarted often enough overtakes the recorded counter. If `known` predates that whole history (`follows`),
+        return True, because the local cluster state may be lagging.
         """
         start = (known.boot_counter, known.boot_nonce)
         return not self.follows or known.boot_counter < self.follows[0][0] or start in self.follows
@@ -213,8 +213,9 @@ class Append:
 class Appended:
     """A successful AppendEntries reply: the follower's log durably matches the leader's up to `match`.
 
-    `match` is negated if the follower still has to fetch the state that its log builds on. Such a log is not a complete
-    copy and must not count towards a commit. Leaders on older versions ignore a negative value as a stale reply.
+    `match` is negated while the follower still has to download a state machine's data file. Its log alone is not a
+    complete copy, so it must not count towards a commit. Leaders on older versions ignore a negative value as a stale
+    reply.
     """
 
     match: int
@@ -312,7 +313,7 @@ REPLIES = (PreVoteReply, VoteReply, Appended, AppendRefused, HeartbeatReply, Sna
 
 
 def _sender_without_thread(fields: list[Any]) -> list[Any]:
-    """Upgrade a version 1 Raft message by giving its sender an empty list of earlier process starts (`follows`)."""
+    """Upgrade a version 1 Raft message, which lacks the sender's history ("thread") of startups, with an empty one."""
     return [[*field, []] if place == 3 and isinstance(field, list) else field for place, field in enumerate(fields)]
 
 

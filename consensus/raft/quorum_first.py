@@ -26,7 +26,7 @@ STEADY = 8
 
 
 class CommitCadence:
-    """Detects a steady stream of commits and predicts when the next one will come.
+    """Predicts the next write in a steady stream, so that the leader can piggyback the commit index on its Append.
 
     Args:
         pause_s_max: The longest gap between two commits of one stream.
@@ -79,7 +79,10 @@ class QuorumFirst:
                 self.first = tuple(self._arrived)
 
     def prefer(self, peer: Progress) -> None:
-        """Make a follower with a waiting client one of those that get entries immediately, in place of another."""
+        """Send this follower new entries immediately, because a client is waiting there.
+
+        Only enough followers for a quorum get entries immediately, so another one is moved to delayed batches.
+        """
         counts = peer.counted == peer.match
         if counts and self.first and peer not in self.first and self._core.members.current.is_voter(peer.node_id):
             self.first = (peer, *self.first[:-1])

@@ -108,7 +108,7 @@ class Raft:
 
     @property
     def can_apply(self) -> bool:
-        """Whether committed entries are ready to apply. The next output has them, unless it starts a disk write."""
+        """Whether committed entries are ready to apply. `take_output` returns them, after starting any due write."""
         log = self._core.log  # hot path: `log.ready` is inlined
         is_ready = log.handed < log.commit and log.handed < log.stable
         return is_ready and self._receiver.installing is None and not self._core.is_held

@@ -132,15 +132,15 @@ class Replication:
             self.tell_at = min(core.now + wait_s, self._tell_by)
 
     def _wait_no_longer(self) -> None:
-        """Send the entries held back for batching within `commit_wait_s`, as the slower followers may be needed now."""
+        """Shorten the batching delay for slower followers to `commit_wait_s`, because they may be needed now."""
         if self.tell_at < ASLEEP:
             self.tell_at = min(self.tell_at, self._core.now + self._core.config.commit_wait_s)
 
     def _put_off_telling(self, commit_before: int) -> None:
-        """Keep holding back the slower followers' entries for batching while the faster ones are committing quickly.
+        """Extend the batching delay for slower followers, as long as the faster followers keep commits flowing.
 
-        Do not postpone if an observer (a non-member that proposes) waits for an entry that was already committed. It is
-        blocked until it pulls that entry, and it may pull from any follower.
+        Do not extend it if a node outside the Raft configuration waits for its committed proposal. That node is blocked
+        until it fetches the entry, and it may fetch from any follower.
         """
         core = self._core
         is_brisk = core.now < self.tell_at < ASLEEP and commit_before > self._commit_then
@@ -216,7 +216,7 @@ class Replication:
 
     @property
     def is_telling(self) -> bool:
-        """Whether the entries and commit indexes that were held back for batching are now due to go to followers."""
+        """Whether the batching delay is over, so that followers must be sent the delayed entries and commit index."""
         return self.tell_at <= self._core.now
 
     @property
@@ -238,7 +238,10 @@ class Replication:
         return self.is_at_rest() and all(peer.commit_sent == last_index for peer in self.peers.values())
 
     def last_words(self) -> tuple[float, float]:
-        """Return the oldest and the newest of the followers' last reply times."""
+        """Return the earliest and the latest of the times at which each follower last replied.
+
+        An idle leader uses them to decide whether its next heartbeat must ask for replies.
+        """
         heard_at = [peer.heard_at for peer in self.peers.values()]
         return min(heard_at), max(heard_at)
 
@@ -315,8 +318,8 @@ class Replication:
     def hurry(self, node_id: NodeId | None) -> None:
         """Send the current entries and their commit index to a follower without delay, because a client waits there.
 
-        A node outside the configuration may pull from any follower, so batches to followers are not postponed again
-        once its entry has committed. None means that such a node is reading, which stops the postponing now.
+        If `node_id` is outside the Raft configuration, it may fetch from any follower, so their batching delay is not
+        extended once its entry has committed. Pass None when such a node is reading, to stop extending the delay now.
         """
         if node_id is None:
             self._rhythm.forget()
@@ -364,7 +367,8 @@ class Replication:
     def answers(self, node_id: NodeId) -> bool:
         """Return whether the replica is alive and has replied to this leader in this term.
 
-        `is_alive` assumes that every follower is alive for the first timeout, which is too weak for shrinking a group.
+        This is stricter than `is_alive`, which presumes all followers alive just after an election. Removing voters on
+        that presumption could leave no live quorum.
         """
         peer = self.peers.get(node_id)
         return node_id == self._core.me or (peer is not None and peer.boot_nonce is not None and self.is_alive(node_id))

@@ -28,7 +28,7 @@ class Sleep:
         return self._is_done() and not self._core.members.current.is_joint and leadership.replication.may_sleep()
 
     def is_level_with(self, leader: NodeId, term: int, commit: int) -> bool:
-        """Return whether this replica is an idle follower of `leader` in `term`, applied exactly up to `commit`."""
+        """Return whether this follower may quiesce: it is idle and caught up with `leader` at `term` and `commit`."""
         core = self._core
         return core.leader == leader and core.term == term and core.log.commit == commit and self._is_done()
 

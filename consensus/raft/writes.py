@@ -25,7 +25,10 @@ class Writes:
         return self.since is not None and self._core.now - self.since > limit
 
     def take(self) -> tuple[Persist | None, tuple[Outgoing, ...]]:
-        """Return the next disk write and the messages to send after it. If no write is needed, release them now."""
+        """Return the next disk write, and the Raft messages to send once it is durable.
+
+        If nothing needs writing, queue those messages for sending now.
+        """
         core = self._core
         if self._outstanding is not None or self.failed:
             return None, ()

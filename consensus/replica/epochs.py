@@ -46,7 +46,10 @@ def founding_write(node_id: NodeId, *, group: int = LEDGER_GROUP) -> GroupWrite:
 
 
 def opening_term(epoch: int) -> int:
-    """Return the first Raft term after the disaster recovery that began `epoch`. Earlier elections cannot reach it."""
+    """Return the first Raft term after the disaster recovery that began `epoch`.
+
+    It is higher than any term that nodes which missed the recovery can reach through elections.
+    """
     return epoch << EPOCH_TERM_BITS
 
 

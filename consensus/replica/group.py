@@ -191,7 +191,10 @@ class Group:
         self._core.shed_to = index
 
     def announce(self, number: int) -> int:
-        """Reserve the sequence number of a planned recovery from quorum loss. Return the highest reserved before."""
+        """Reserve `number` for a planned recovery from quorum loss, so that no later recovery reuses that number.
+
+        Return the highest number that was reserved before.
+        """
         return self._core.log.announce(number)
 
     def recover(self, now: float, number: int) -> int | Refusal:

@@ -168,14 +168,15 @@ class GroupCore:
         return results
 
     def hand_back(self) -> None:
-        """Drop the committed but unapplied entries; a new Raft instance redelivers them from the applied index."""
+        """Drop the entries waiting to be applied when Raft restarts on this node, because Raft delivers them again."""
         self._left, self.retry_at = (), ASLEEP
 
     def _apply_each(self, entries: Sequence[LogEntry]) -> list[tuple[LogEntry, bytes]]:
         """Apply committed entries until one hits a full disk or needs more time, and keep the rest for a retry.
 
-        A state machine that is low on disk space opens no transaction for the batch, so earlier results stand. If it
-        opened one and the disk then filled up, the end of the batch raises `NoSpace` again and no result is returned.
+        If the disk was already low on space, each entry has its own transaction, so the earlier results stand. If the
+        entries share a transaction and the disk fills up, ending the batch raises `NoSpace` and all results are
+        dropped.
         """
         results: list[tuple[LogEntry, bytes]] = []
         self._left, self.retry_at = (), ASLEEP
@@ -233,10 +234,10 @@ class GroupCore:
         return self.machine.applied == 0 if mine is None else mine.store_id != self.mark.store_id
 
     def keeps_still(self) -> bool:
-        """Return whether this node must stay out of Raft: its log is cloned or new, and the cluster expects another.
+        """Return whether this node must stay out of Raft, because its log is not the one registered with the cluster.
 
-        Entries that it acknowledged could be lost unnoticed: the original node, or this one after a resync, would be
-        assumed to hold them.
+        That happens after a disk is cloned or wiped. Entries that it acknowledged could be lost unnoticed: the original
+        node, or this one after a resync, would be assumed to hold them.
         """
         mine = self.facts(self.me)
         return mine is not None and mine.store_id != self.mark.store_id and not self.has_opened_epoch()
@@ -285,7 +286,7 @@ class GroupCore:
             self.log.save(*self.take_snapshot())
 
     def _is_in_gap(self) -> bool:
-        """Return whether the last applied entry predates a disaster recovery that lost a state machine data file.
+        """Return whether snapshots must wait, because applying has not yet reached a disaster recovery that lost data.
 
         A snapshot taken now would label the state after that loss with an index and term from before it.
         """

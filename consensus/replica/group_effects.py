@@ -37,7 +37,10 @@ class StateMachine(Protocol):
 
     @property
     def members_at(self) -> int:
-        """The last log index that may have changed any node's recorded log id, latest start or right to vote."""
+        """The log index at which the member records may last have changed, so that callers can cache them.
+
+        They hold each node's log id, latest startup and right to vote.
+        """
 
     @property
     def is_complete(self) -> bool:
@@ -61,7 +64,10 @@ class StateMachine(Protocol):
         """
 
     def recall_gap(self, terms: Container[int]) -> None:
-        """At startup, stop waiting for data files whose loss was accepted by a disaster recovery in one of `terms`."""
+        """At startup, stop waiting for missing data files that an earlier disaster recovery declared lost.
+
+        The recovery counts only if its Raft term is among `terms`, the terms in the local log.
+        """
 
     def batch(self) -> AbstractContextManager[None]:
         """Return a context manager that writes all entries applied within it to the state machine's files together."""
@@ -73,7 +79,7 @@ class StateMachine(Protocol):
         """Advance the applied index past a Raft-internal entry, such as a no-op or a configuration."""
 
     def starts_in(self, entries: Iterable[LogEntry]) -> dict[LogEntry, ReplicaMark]:
-        """Return the node restarts that these unapplied entries would record in the cluster state. Changes nothing."""
+        """Preview the node startups that these unapplied entries record, so that Raft can reject stale peers."""
 
     def snapshot(self) -> bytes:
         """Serialize the state for a Raft snapshot, except data kept in separate files, such as SQLite databases."""

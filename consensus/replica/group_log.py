@@ -105,7 +105,10 @@ class GroupLog:
         self._queue.append(PendingWrite(write, ticket, then_send))
 
     def begin_behind(self, meta: SnapshotMeta) -> None:
-        """Reset the log to start after a peer's snapshot, and record any newer disaster recovery its term shows."""
+        """Reset the log to start after a peer's snapshot.
+
+        If the snapshot's term shows that this node missed a recovery from quorum loss, record that recovery too.
+        """
         epoch = epoch_of(meta.term)
         self.queue(GroupWrite(self._group, reset_to=meta.index, epoch=epoch if epoch > self.epoch else 0))
 

@@ -55,7 +55,7 @@ class Observer:
         self.puller.failed(core.now, number)
 
     def take(self, answer: PullAnswer) -> None:
-        """Process the peer's response that showed this replica was left behind, and keep pulling entries from peers."""
+        """Start catching up from peers, beginning with `answer`, the response that revealed this replica is behind."""
         self.puller.start(self._core.now)
         self._take(answer, observing=True)
 
@@ -72,9 +72,9 @@ class Observer:
     def is_called_by(self, envelope: Envelope) -> bool:
         """Return whether a leader's or candidate's message should make this node run Raft instead of pulling entries.
 
-        It should not until the local cluster state records the id of this node's log: its replies would be ignored, and
-        it would stop pulling while it hears the leader. That record may arrive only in a snapshot, so heartbeats from a
-        leader that has never heard this node must not interrupt a snapshot transfer.
+        The node first needs its log id to appear in its copy of the cluster state. Before that it would stall: the
+        leader would ignore its replies, and it would no longer pull. The id may arrive only in a snapshot, so
+        heartbeats from a leader that has never heard this node must not interrupt a snapshot transfer.
         """
         core = self._core
         if self.puller.is_fetching and type(envelope.body) is Heartbeat and not envelope.body.commit:

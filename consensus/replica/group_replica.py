@@ -89,7 +89,7 @@ class Replica:
         return self.raft.status()
 
     def lost_at(self) -> float:
-        """Return when this replica, if it hears no leader, starts asking its peers whether it was left behind."""
+        """Return the time at which this replica stops waiting for a silent leader and asks peers for missed entries."""
         core = self._core
         if core.is_leader:
             return ASLEEP
@@ -325,10 +325,10 @@ class Replica:
         return is_news
 
     def _add_starts_ahead(self, known: dict[NodeId, ReplicaMark]) -> None:
-        """Update `known`, each peer's latest process start, from log entries found at startup but not yet applied.
+        """Update `known`, each peer's latest startup, with startups that are in the local log but not yet applied.
 
-        The commit index is persisted with a delay. A node that crashed during that delay would otherwise forget a
-        peer's start that it had applied, and accept that peer's vote after its disk was rolled back to an earlier time.
+        Raft uses `known` to reject votes from a peer whose disk was rolled back. The commit index is persisted with a
+        delay, so without this step a crash could make this node forget a startup that it had already applied.
         """
         core = self._core
         self._starts_ahead = {

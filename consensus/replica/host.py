@@ -364,7 +364,10 @@ class Host:
                 await self._save_snapshot(*self._saves.pop(0))
 
     async def _save_snapshot(self, seat: GroupRegistration, save: SaveSnapshot) -> None:
-        """Checkpoint the state machine's data files, then save a Raft snapshot. Returning frees its large payload."""
+        """Checkpoint the state machine's data files, then save a Raft snapshot.
+
+        This is a separate function so that the large snapshot is freed from memory as soon as it is saved.
+        """
         try:
             await seat.settle()  # also for a peer's snapshot, which may rely on the local state files
             told = seat.number, save.meta, save.payload

@@ -94,8 +94,9 @@ class PullAnswer:
 class Piece:
     """One chunk of a Raft snapshot, sent to a peer that requested it.
 
-    A node that lacks one of the state machine's data files sends an empty chunk, which only reports what is committed.
-    The requester may have those entries, and be the last node that can rebuild the file.
+    A sender that lacks one of the state machine's data files has no usable snapshot. It sends an empty chunk that only
+    reports how far the log is committed, because the requester may be the last node that can rebuild the file from
+    those entries.
     """
 
     meta: SnapshotMeta

@@ -39,7 +39,7 @@ class Kind:
 
 
 def taker(cls: type, kinds: Mapping[type, Kind]) -> Convert:
-    """Generate the encoder that converts a message of this class to `[kind, version, fields]`."""
+    """Generate the encoder that takes a message of this class apart into `[kind, version, fields]`."""
     source = _EncoderSource(kinds)
     kind, version = source.know(kinds[cls].kind), source.know(kinds[cls].version)
     source.line(f"return [{kind}, {version}, {source.fields(cls, 'record')}]")
@@ -116,7 +116,10 @@ class _Source:
 
     @contextmanager
     def writing(self, cls: type) -> Iterator[list[tuple[str, Any]]]:
-        """Yield a dataclass's field names and types, and mark the class as being inlined to detect recursion."""
+        """Yield a dataclass's field names and types, for a block that writes its encoding or decoding code.
+
+        The class is marked as in progress meanwhile, so that a class that contains itself is not inlined forever.
+        """
         self.inside.append(cls)
         hints = typing.get_type_hints(cls)
         yield [(field.name, hints[field.name]) for field in dataclasses.fields(cls)]
@@ -288,9 +291,10 @@ def _made_later(make: Callable[[], Convert]) -> Convert:
 
 @cache
 def _thawed(cls: type) -> type:
-    """Return a mutable subclass of a frozen dataclass, whose instances start empty.
+    """Return a mutable subclass of a frozen dataclass, with which the decoder builds messages faster.
 
-    Filling such an instance and then assigning `__class__` takes half as long as the normal constructor.
+    The decoder fills in an empty instance and then sets its `__class__` to the frozen class. That takes half as long as
+    the normal constructor.
     """
     plain = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
     return type(cls.__name__, (cls,), {"__slots__": (), **plain})

@@ -23,10 +23,10 @@ _is_lazy = False
 
 
 def write_when_asked() -> None:
-    """Make frozen dataclasses that are defined from now on generate their methods on first use.
+    """Make all frozen dataclasses defined after this call generate their methods lazily, on first use.
 
-    An idle daemon never calls most of them. The SQL process must not use this, because the generation would count
-    against a statement's time slice.
+    This saves memory, because an idle daemon never calls most of them. The process that runs SQL must not use this,
+    because generating a method would use up the running statement's time slice.
     """
     global _is_lazy
     _is_lazy = True

@@ -192,7 +192,8 @@ class ProtocolError(FailedError):
 def error_classes() -> tuple[type[FreecloudError], ...]:
     """Return all error classes of this module, base class first, to reconstruct remote errors and to test the docs.
 
-    A subclass that another package defines reaches a remote caller as the nearest of these classes, with its own code.
+    Subclasses in other modules are left out. A remote caller receives such an error as the nearest listed class, with
+    the original error code.
     """
     found: list[type[FreecloudError]] = [FreecloudError]
     for parent in found:

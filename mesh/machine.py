@@ -37,7 +37,10 @@ class Machine(Protocol[OutputT_co]):
         """Advance the time and fire every timer that is due. Calling this early or twice is harmless."""
 
     def next_deadline(self) -> float:
-        """Return the time of the next timer, or `ASLEEP`. It precedes the last `now` only if a timer is overdue."""
+        """Return the time at which `tick` must next be called, or `ASLEEP` (infinity) if no timer is pending.
+
+        The time is in the past only if a timer is overdue.
+        """
 
     def take_output(self) -> OutputT_co:
         """Return and clear the effects that have accumulated since the last call."""

@@ -127,7 +127,7 @@ class Codec:
     def encode_oldest(self, message: object) -> bytes:
         """Encode a message in the oldest format version that can represent it, so that older nodes can read it.
 
-        A version qualifies if its upgrade restores exactly the values that it lacks.
+        An older version is used only if upgrading the result gives back exactly the same message.
         """
         entry = self._by_class[type(message)]
         kind, version, fields = msgpack.unpackb(self.encode(message))

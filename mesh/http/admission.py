@@ -77,7 +77,10 @@ class Admission:
 
     @contextmanager
     def for_outsiders(self) -> Iterator[None]:
-        """Share one file descriptor budget with the process's other public servers during the block."""
+        """Treat this server as open to outside clients during the block.
+
+        All such servers in the process share one budget of file descriptors.
+        """
         shared = self._descriptors = _DESCRIPTORS.get(None) or _Descriptors()
         _DESCRIPTORS.set(shared)
         shared.doors.append(self)
@@ -119,7 +122,7 @@ class Admission:
             del self._by_address[visitor.address]
 
     def turn_away(self, code: str) -> None:
-        """Count a connection that is closed without a response."""
+        """Record in the server's statistics that a connection was closed unanswered because of the limit `code`."""
         self.turned_away += 1
         self._refused[code] += 1
 
@@ -175,10 +178,11 @@ class Admission:
 
 
 class _Descriptors:
-    """The process-wide file descriptor budget: a new connection to one server may evict a connection to another.
+    """The file descriptor budget that all public HTTP servers of the process share.
 
-    A high descriptor number shows a shortage. A low one proves nothing, because it may just have been freed. The number
-    of connections that fitted is therefore remembered for a while.
+    When descriptors run short, a new connection to one server may evict a connection to another. A shortage is detected
+    when a new connection gets a descriptor number near the limit. It is assumed to last for a while, because a low
+    number may just have been freed.
     """
 
     def __init__(self) -> None:

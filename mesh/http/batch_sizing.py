@@ -19,7 +19,8 @@ An RPC needs several iterations, and would otherwise wait for one batch in each.
 class BatchSizer:
     """Adapts how many ready HTTP connections the epoll loop serves in one batch, so that other tasks are not delayed.
 
-    A batch of `length` connections may start when no loop iterations are reserved for other tasks (`others_turns`).
+    `length` is the current batch size. `others_turns` is the number of event-loop iterations that other tasks get
+    before the next batch.
 
     Args:
         row_s: The time budget for one batch.
@@ -40,11 +41,10 @@ class BatchSizer:
         self.others_turns = OTHERS_TURNS
 
     def pass_turn(self, now: float) -> None:
-        """Count off one event-loop iteration reserved for other tasks between two batches of HTTP connections.
+        """Record that the HTTP server skipped an event-loop iteration to let other tasks run.
 
-        After the last one, adjust the batch size to fit the time budget.
-
-        The first call marks the end of the batch, because the tasks that it woke have run by then.
+        It skips a few after each full batch of connections. The first call records when the batch ended, including the
+        tasks that it woke. The last call adjusts the batch size to fit the time budget.
         """
         if self.others_turns == OTHERS_TURNS:
             self._ended = now

@@ -142,9 +142,9 @@ class HttpConnection:
         return self._request is None and self._underway is None and not is_sending
 
     async def take_turn(self, lane: PenaltyQueue | None = None) -> None:
-        """Wait in the queue that rate-limits expensive clients, or in the queue `lane` if one is given.
+        """Throttle this connection: wait for its turn in the server's rate-limited queue for expensive clients.
 
-        The connection can be evicted while it waits.
+        `lane` selects a different queue. The connection can be evicted while it waits.
 
         Raises:
             OSError: The client has disconnected, not just half-closed, so its pipelined requests are dropped.
@@ -379,9 +379,9 @@ class HttpConnection:
 
     @property
     def rests(self) -> bool:
-        """Whether the connection's task is still suspended between requests.
+        """Whether the task that serves this HTTP connection is still asleep, waiting for a request.
 
-        Only then may the fast path, a callback that bypasses that task, respond to a request that it accepted.
+        A fast-path callback can answer requests in place of that task, but only while the task sleeps.
         """
         return self._resting is not None and self._resting.resting
 
@@ -412,7 +412,7 @@ class HttpConnection:
             self._resting.rouse()
 
     async def _fill_idle(self, deadline: float) -> bool:
-        """Read once between requests. Return False on timeout or if the server is draining."""
+        """Wait for bytes of the client's next request and buffer them. Return False on timeout or server shutdown."""
         stream, read_bytes = self._stream, self.limits.read_bytes
         if isinstance(stream, ReactorStream):
             self._resting = stream if not self._reader.unread else None

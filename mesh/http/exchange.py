@@ -76,7 +76,7 @@ class ExchangeConnection(Protocol):
         """Sleep briefly if the client's address is throttled for misbehaving, so that other connections run."""
 
     def detach(self) -> None:
-        """Take an upgraded connection out of the server's limits: it is not counted, evicted or waited for."""
+        """Exempt an upgraded (WebSocket) connection from connection limits, eviction and the wait at shutdown."""
 
 
 class Exchange:
@@ -157,7 +157,10 @@ class Exchange:
         return max(0.0, trio.current_time() - self._asked_at - self._credit_s)
 
     def receive_arrived(self, bytes_max: int) -> bytes:
-        """Return the body bytes that came with the headers; b"" if they may exceed `bytes_max`. Raises as `receive`."""
+        """Return the part of the request body that arrived with the headers, without waiting for more.
+
+        Return b"" if more than `bytes_max` bytes are buffered. Raises the same errors as `receive`.
+        """
         pieces = []
         while self._reader.unread <= bytes_max and (piece := self._next_crumb()):
             pieces.append(piece)
@@ -166,7 +169,8 @@ class Exchange:
     def _next_crumb(self) -> bytes:
         """Return the next buffered chunk of the request body, or b"" if there is none.
 
-        Also return b"" once the client has sent so many tiny chunks that it must be throttled first.
+        Tiny chunks ("crumbs") are costly to parse, so after too many this returns b"" until the client has waited in
+        the throttling queue.
         """
         if self._crumbs >= CRUMBS_A_TURN or not isinstance(piece := self._reader.next_body(), bytes):
             return b""
@@ -175,10 +179,10 @@ class Exchange:
         return piece
 
     def _with_further_crumbs(self, first: bytes) -> bytes:
-        """Join the request body chunk `first` with the small chunks that are already buffered after it.
+        """Join the request body chunk `first` with the tiny chunks ("crumbs") that are already buffered after it.
 
-        `first` does not count toward throttling the client, because one small chunk per read is normal for a slow
-        sender.
+        A client is throttled for sending many tiny chunks. `first` is not counted, because one per read is normal for a
+        slow sender.
         """
         pieces = [first]
         with suppress(HttpRefused, PeerGone):  # the reader raises it again after these chunks are consumed
@@ -276,7 +280,10 @@ class Exchange:
         return PrefixedStream(self._reader.take_rest(), self._stream)
 
     async def refuse(self, error: HttpRefused) -> None:
-        """Send an error response and disable keep-alive. If a response has started, only the close signals failure."""
+        """Reject the request with an error response, and mark the connection to be closed.
+
+        If another response has already started, send nothing: the client sees the failure when the connection closes.
+        """
         self._writer.keep_alive = False
         self.refused = True
         if not self.started:

@@ -28,7 +28,7 @@ _NOT_TAKEN_OVER = HOP_BY_HOP | {b"host", b"content-length", b"expect", b"forward
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """The path prefix to strip and the headers to add when a request is proxied to an upstream."""
+    """How the proxy readdresses a request for its upstream: the path prefix to strip and the headers to add."""
 
     prefix: bytes = b""  # stripped from the path and sent as X-Forwarded-Prefix
     extra: tuple[tuple[bytes, bytes], ...] = ()  # fields that the relay adds

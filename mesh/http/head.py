@@ -264,7 +264,10 @@ def _feed(parser: httptools.HttpRequestParser, head: bytes) -> None:
 
 
 def _split_fields(block: bytes) -> list[tuple[bytes, bytes]]:
-    """Split a response's header lines into names and values. llhttp's response parser is unused: it gives no offset."""
+    """Split a response's header lines into names and values.
+
+    The llhttp library is not used for this, because its response parser does not report its position in the input.
+    """
     fields: list[tuple[bytes, bytes]] = []
     for line in block.split(b"\r\n")[:-1]:
         name, colon, value = line.partition(b":")

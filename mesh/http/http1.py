@@ -36,7 +36,10 @@ class _Reader:
         self._inbox.feed(piece)
 
     def receive_body(self, piece: bytes) -> bytes:
-        """Return `piece` uncopied if all of it belongs to a fixed-length body. Otherwise buffer it and return b""."""
+        """Accept bytes from the peer, and skip the parser's buffer if possible to save a copy.
+
+        If they all belong to a fixed-length body, return them as body data. Otherwise buffer them and return b"".
+        """
         body, count = self._body, len(piece)
         if type(body) is not LengthBody or not self._in_body or self._inbox.bytes_held:
             self._inbox.feed(piece)
@@ -186,9 +189,10 @@ class ResponseReader(_Reader):
         return response
 
     def read_whole(self, piece: bytes) -> tuple[ResponseHead, bytes] | None:
-        """Return the head and body if `piece` is exactly one keep-alive response to a GET, with a Content-Length.
+        """Parse received bytes without buffering them, if they are exactly one response. Return its head and body.
 
-        Otherwise return None, and the caller must pass `piece` to `receive`.
+        This fast path handles only a keep-alive response to a GET, with a Content-Length. For anything else return
+        None, and the caller must buffer the bytes with `receive`.
         """
         end, inbox = piece.find(b"\r\n\r\n") + 4, self._inbox
         if end < 4 or not self.complete or inbox.bytes_held or inbox.ended:

@@ -31,9 +31,9 @@ class Signal(Enum):
 
 @dataclass(slots=True)
 class RequestFields:
-    """An HTTP request's parsed headers, in one instance that all requests with equal headers share.
+    """An HTTP request's parsed headers. They are cached, so requests with identical headers share one instance.
 
-    Only `onward`, the cache of the header lines that the proxy forwards, may be modified.
+    Do not modify it, except for `onward`, where the proxy caches the header lines that it forwards.
     """
 
     method: str
@@ -86,9 +86,9 @@ AnswerHeaders = Iterable[tuple[bytes, bytes]] | ResponseFields
 
 @dataclass(slots=True)
 class ResponseHead:
-    """An HTTP response's parsed status line and headers, in one instance that all equal responses share.
+    """An HTTP response's parsed status line and headers. They are cached, so identical responses share one instance.
 
-    Only `onward`, the cache of the headers that the proxy forwards, may be modified.
+    Do not modify it, except for `onward`, where the proxy caches the headers that it forwards.
     """
 
     status: int
@@ -138,7 +138,7 @@ class Endpoints:
 class HttpRefused(ProtocolError):
     """The peer violated HTTP or exceeded a limit, and the connection must close.
 
-    A server responds with `status` (RFC 9110 15.5). A client that received an invalid response ignores it.
+    For a bad request, `status` is the HTTP status to respond with (RFC 9110 15.5). For a bad response it is unused.
     """
 
     def __init__(self, what: str, *, status: int = 400, why: str = "", hint: str = "", code: str | None = None) -> None:
@@ -155,7 +155,7 @@ class PeerGone(ConnectionError):
 
 
 class StoppedReading(PeerGone):
-    """The client read nothing for `body_idle_s`. No response can reach it, so the error is only counted."""
+    """A send timed out because the client stopped reading. The error is counted, but no response can be sent."""
 
     code = "limit.send-time"
 

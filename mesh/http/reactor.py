@@ -110,7 +110,7 @@ class Reactor:
             self._is_telling = False
 
     def wait_until(self, deadline: float) -> None:
-        """Make the timer that times out waiting socket reads fire no later than `deadline`."""
+        """Schedule the next check for timed-out socket reads no later than `deadline`. This does not block."""
         if deadline < self.nearest:
             self.nearest = self._sweep.deadline = deadline
 
@@ -362,7 +362,7 @@ class ReactorStream:
             self._sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, size_bytes)
 
     def take_back(self) -> None:
-        """Discard the output that `send_soon` queued and that has not been written yet."""
+        """Cancel a queued write to this socket: discard the bytes that have not been sent yet."""
         self.unsent = b""
 
     async def send_eof(self) -> None:

@@ -408,7 +408,10 @@ class _RelayAttempt:
                 await self._fill(self._began + self._limits.answer_s)
 
     async def _listen(self) -> None:
-        """Read briefly from the upstream while the request is still being sent. A timeout is not an error yet."""
+        """Check briefly for an early response from the upstream while the request is still being sent to it.
+
+        A timeout is not an error at this stage.
+        """
         failure = await self._read(trio.current_time() + WATCH_AFTER_S)
         if failure is not None and failure.fate is not RelayStatus.TIMED_OUT:
             raise failure

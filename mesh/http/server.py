@@ -130,7 +130,7 @@ class HttpServer:
 
     @asynccontextmanager
     async def _reacting(self) -> AsyncIterator[None]:
-        """Run an epoll reactor during the block, unless the server uses TLS, which cannot use one."""
+        """Run the epoll dispatcher for this server's sockets during the block. A TLS server cannot use it."""
         if self._tls is not None:
             yield
             return
@@ -297,9 +297,10 @@ class HttpServer:
 
 
 def _with_proxies(endpoints: Endpoints, limits: HttpLimits) -> Endpoints:
-    """Add to a new connection's address information what the settings say about proxies in front of the server.
+    """Return a new connection's endpoints, adjusted for any reverse proxy that is configured in front of the server.
 
-    This marks it as HTTPS if TLS ends at a proxy, and its peer as a trusted proxy or a hosting provider's proxy.
+    The scheme becomes HTTPS if a proxy terminates TLS. The peer is flagged if it is a trusted proxy or a hosting
+    provider's proxy.
     """
     if endpoints.client is None:
         return endpoints

@@ -46,7 +46,7 @@ async def finish_sending(stream: ByteStream) -> None:
 
 
 class PrefixedStream:
-    """A stream that returns the bytes already read from a connection before it reads more."""
+    """Wraps a connection after an HTTP upgrade, so that reads first return the bytes that the parser had read ahead."""
 
     def __init__(self, first: bytes, stream: ByteStream) -> None:
         self._first = first
@@ -185,9 +185,10 @@ async def receive_until(stream: ByteStream, max_bytes: int, deadline: float) -> 
 
 
 async def receive_much(stream: ReactorStream, max_bytes: int, deadline: float) -> bytes | None:
-    """Return available data, or else wait for `max_bytes` - 1 bytes, EOF or the deadline, and return what arrived.
+    """Read part of a large transfer with few wake-ups, because a wake-up costs more than copying the data.
 
-    Letting data accumulate is faster, because each wake-up costs more than copying the data.
+    Return any available data immediately. Otherwise sleep until `max_bytes` - 1 bytes have accumulated, EOF or the
+    deadline, and return what arrived.
     """
     if (piece := stream.receive_now(max_bytes)) is not None:
         return piece

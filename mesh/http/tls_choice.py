@@ -29,7 +29,7 @@ NOT_TLS = {
 
 
 class ReplayedStream(trio.abc.HalfCloseableStream):
-    """A connection that returns the bytes already read from it before it reads more."""
+    """Wraps a connection whose ClientHello was read for inspection, and replays those bytes to the TLS layer."""
 
     def __init__(self, stream: trio.SocketStream, received: bytes) -> None:
         self._stream = stream

@@ -33,13 +33,16 @@ def visitor_endpoints(request: RequestHead, endpoints: Endpoints, proxies: tuple
 
 
 def claimed_address(request: RequestHead) -> str:
-    """Return the last address in X-Forwarded-For, or "". Anyone can send that header."""
+    """Return the client address that the last X-Forwarded-For entry claims, or "". Any client can forge it."""
     hops = _hops(request)
     return _address(hops[-1]) if hops else ""
 
 
 def counted_address(endpoints: Endpoints) -> str:
-    """Return the key for per-address limits. It is "" (exempt) for proxies and loopback, which serve many clients."""
+    """Return the client address under which a connection or request counts toward per-address limits.
+
+    Return "" (exempt) for loopback and for a proxy itself, because many clients share those addresses.
+    """
     if endpoints.via is Via.GATEWAY:  # an untrusted node's claim must affect only the requests that it forwards
         return f"{source_of(endpoints.visitor)} via {endpoints.gateway}"
     is_direct = endpoints.client is not None and not endpoints.is_proxy and endpoints.via is None

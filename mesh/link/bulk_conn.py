@@ -95,7 +95,7 @@ class BulkConnection:
     def _sealed_into(self, room: memoryview, size: int, *parts: bytes) -> memoryview:
         """Encrypt `parts` as one length-prefixed message into the buffer `room`, without concatenating them first.
 
-        Setting up the incremental cipher costs as much as encrypting 100 KiB.
+        This pays off only for large messages, because setting up the cipher costs as much as encrypting 100 KiB.
         """
         self._sent += 1
         _LENGTH.pack_into(room, 0, size)

@@ -26,10 +26,10 @@ class _Pacer:
 
 
 async def bulk_turn() -> None:
-    """Wait for permission to encrypt or decrypt one large message. It lasts until the next `await`.
+    """Wait for a turn to encrypt or decrypt one large message, so that this work does not hold up heartbeats.
 
-    One message is allowed per event-loop iteration. A heartbeat is therefore delayed by one message (half a
-    millisecond) per iteration, not by one for each connection. Without contention this returns immediately.
+    All connections together get one turn per event-loop iteration, which takes about half a millisecond. The turn ends
+    at the caller's next `await`. Without contention this returns immediately.
     """
     turns = _TURNS.get()
     if turns is None:

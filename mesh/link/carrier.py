@@ -20,7 +20,7 @@ class Carrier(Protocol):
         """Return whether new calls may be made."""
 
     def wake(self) -> None:
-        """Schedule sending of the frames queued in the mux."""
+        """Schedule the connection's queued frames to be sent to the peer."""
 
     def notify(self, lane: Priority, payload: bytes) -> bool:
         """Queue a one-way message. Return False if the connection is closing or the queue is full."""

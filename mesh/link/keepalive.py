@@ -81,7 +81,7 @@ class KeepAlive:
         return now >= self._dead_at()
 
     def allowance_s(self) -> float:
-        """Return the seconds to add to a timeout for this connection's latency: two round trips, up to a cap."""
+        """Return the extra seconds that a timeout should allow for network latency: two round trips, up to a cap."""
         return min(ALLOWANCE_S_MAX, 2 * self.rtt_s)
 
     def doubtful_at(self) -> float:

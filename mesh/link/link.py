@@ -83,13 +83,13 @@ class LinkHandler(Protocol):
         """Serve a stream that the peer opened. Cancelled when the link ends."""
 
     def take_notice(self, peer: Caller, lane: Priority, payload: bytes) -> None:
-        """Handle a one-way message without blocking."""
+        """Handle a notice (a one-way message) from the peer, without blocking."""
 
     def take_question(self, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        """Handle a peer's RPC request that fits in one frame. Reply with `questions.answer`, now or later."""
+        """Handle a question (an RPC request that fits in one frame). Reply with `questions.answer`, now or later."""
 
     def take_last_word(self, link: Link, word: LastWord) -> None:
-        """Handle the close reason with which the peer rejected this node."""
+        """Handle the peer's last message before it disconnects, which says why it rejects this node permanently."""
 
     def link_retired(self, link: Link) -> None:
         """Handle the peer's GOAWAY, after which neither side may open streams on this link."""
@@ -220,7 +220,7 @@ class Link:
         self._end(LinkOver(by_kernel=False, why=why))
 
     def dismiss(self, frame: bytes, why: str) -> None:
-        """Close the link, and try to send a close reason (`mesh.link.close_reason`) as the last frame."""
+        """Close the connection to a rejected peer, and try to send the encoded reason as the last frame."""
         if self._over is None:
             self._last_word = frame
         self.close(why)

@@ -35,7 +35,7 @@ class LargeCallLimiter:
         self._answers, self._bulk, self._urgent = trio.Semaphore(6), trio.Semaphore(6), trio.Semaphore(2)
 
     def place_for(self, lane: Priority, request_bytes: int, *, answers_at_length: bool) -> trio.Semaphore | None:
-        """Return the semaphore that a call of this size and priority must hold, or None for a small call."""
+        """Return the semaphore that limits how many large RPCs like this one run at once, or None for a small RPC."""
         if request_bytes > LONG_BYTES:
             return self._bulk if lane is Priority.BULK else self._urgent
         return self._answers if answers_at_length else None
@@ -139,9 +139,10 @@ class MuxStream:
             self._link.wake()
 
     def spare(self) -> None:
-        """Minimize this stream's buffering in both directions.
+        """Make this stream buffer as little as possible in both directions.
 
-        For a stream that relays a whole node-to-node connection, whose urgent frames must not wait behind a buffer.
+        Use this when the stream relays a connection between two nodes, because buffered data would delay that
+        connection's urgent frames.
         """
         self._queue_bytes = SPARING_QUEUE_BYTES
         self._link.mux.spare(self._number)

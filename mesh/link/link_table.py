@@ -44,7 +44,10 @@ class LinkClosed:
 
 @dataclass(frozen=True, slots=True)
 class LinksLagged:
-    """The watcher fell behind and missed link events. It must read `Peers.linked` again."""
+    """The event that a slow subscriber gets in place of the peer connect and disconnect events that it missed.
+
+    The subscriber must read the set of connected peers (`Peers.linked`) again.
+    """
 
 
 LinkEvent = LinkOpened | LinkClosed | LinksLagged

@@ -74,11 +74,11 @@ class Method(Generic[RequestT, ResponseT]):
         return self.codec.decode(payload, self.response)
 
     def encode_notice(self, request: RequestT) -> bytes:
-        """Encode a one-way message, prefixed with the method name."""
+        """Encode a notice (an RPC that gets no response), prefixed with the method name."""
         return self.name_on_the_wire + self.codec.encode(request)
 
     def decode_notice(self, payload: bytes) -> RequestT:
-        """Decode a one-way message. Short messages are cached, because heartbeats repeat the same bytes."""
+        """Decode a notice (an RPC that gets no response). Short ones are cached, because heartbeats repeat exactly."""
         is_short = len(payload) <= SHORT_BYTES
         if is_short and (message := self.heard.get(payload)) is not None:
             return message

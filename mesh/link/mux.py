@@ -147,7 +147,7 @@ class Mux:
             self._urge(encode_frame(FrameKind.WINDOW, credit.to_bytes(4, "big"), stream=number))
 
     def spare(self, number: int) -> None:
-        """Keep the stream's receive window just large enough to keep its reader busy; see `PriorityState.credit_of`."""
+        """Make a stream buffer sparingly: keep its receive window just large enough that its reader stays busy."""
         if (stream := self._streams.get(number)) is not None:
             stream.sparing = True
 
@@ -177,11 +177,11 @@ class Mux:
         return stream is None or not stream.queue or stream.queue[0][1] != OPEN_MARK
 
     def notice(self, lane: Priority, payload: bytes) -> bool:
-        """Queue a one-way message. Return False if the priority's queue is full."""
+        """Queue a notice (a one-way message) for the peer. Return False if the send queue for its priority is full."""
         return self._lanes[lane].notices.put(payload)
 
     def notices(self, lane: Priority) -> OneWayQueue:
-        """Return a priority's queue of one-way messages. The caller must not modify it."""
+        """Return the send queue of notices (one-way messages) for this priority. The caller must not modify it."""
         return self._lanes[lane].notices
 
     def retire(self) -> None:
@@ -355,7 +355,10 @@ class Mux:
         return bool(self._urgent) or self._pong is not None or (self.retiring and self._goaway_due())
 
     def _goaway_due(self) -> bool:
-        """Return whether to send GOAWAY now. It promises that no call follows, so it must not overtake a queued one."""
+        """Return whether a connection that is closing gracefully should send its GOAWAY frame now.
+
+        GOAWAY promises the peer that no more calls follow, so all queued calls must be sent first.
+        """
         due = self._retired_here and not self._goaway_sent and not self._unsent_opens and not self.beside
         return due and not any(lane.notices.queue for lane in self._lanes)
 

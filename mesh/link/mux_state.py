@@ -90,11 +90,12 @@ class PriorityState:
         return credit
 
     def credit_of(self, stream: StreamState) -> int:
-        """Return the flow-control credit to send for a stream, or 0 until a quarter of its window has been consumed.
+        """Resize a stream's receive window, and return how many more bytes to let the peer send (flow-control credit).
 
-        The window doubles each time that it is fully consumed, within the priority's growth budget. An unread stream's
-        window stays small, so hundreds of them take little memory. A `sparing` stream's window grows only when the
-        reader has caught up, and shrinks while half of it is unread.
+        Return 0 until the reader has consumed a quarter of the window. The window starts small, so that unread streams
+        take little memory, and doubles each time it is consumed, within a budget shared by streams of this priority. If
+        the stream minimizes buffering (`sparing`), its window grows only when the reader has caught up, and shrinks
+        while half of it is unread.
         """
         config = self._config
         window_bytes = config.first_window_bytes + stream.widened_bytes
@@ -111,5 +112,5 @@ class PriorityState:
         return credit
 
     def forget(self, stream: StreamState) -> None:
-        """Release the extra receive window that an ended stream gained, for other streams of its priority to use."""
+        """Free a closed stream's share of the budget from which streams grow their receive windows."""
         self._widened_bytes -= stream.widened_bytes

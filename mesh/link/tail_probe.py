@@ -41,9 +41,10 @@ class TailProbe:
         self._due = ASLEEP
 
     def observe(self, now: float, losses: Losses) -> None:
-        """Update from TCP's statistics whether the connection loses packets, and how soon a loss probe follows a send.
+        """Decide from TCP's statistics whether the connection is losing packets. Call this periodically.
 
-        Called periodically.
+        If it is, each burst of sends is followed by a small probe frame, so that TCP detects a loss sooner. This also
+        sets the delay before that probe.
         """
         if losses.lost > self._lost:
             self._before, self._lost_at = (self._lost, self._lost_at), now
@@ -55,7 +56,10 @@ class TailProbe:
         self._wait_s = max(WAIT_S_MIN, losses.rtt_s_min / 2)
 
     def sent(self, now: float) -> None:
-        """Reschedule the packet-loss probe after a regular send, which itself lets TCP detect any earlier loss."""
+        """Record a send, and restart the timer for the probe frame that helps TCP detect a lost last packet.
+
+        Any pending probe is no longer needed, because the new data reveals an earlier loss just as well.
+        """
         self._due = now + self._wait_s if self.is_lossy and now < self._sent_at + BUSY_S else ASLEEP
         self._sent_at = now
 

@@ -74,7 +74,10 @@ class _PendingCall:
 
 
 def read_notice(lane: Priority, payload: bytes, now: float) -> UnaryRequest | tuple[int, int]:
-    """Parse a unary RPC message into a `UnaryRequest` for a request, or (kind, call id) for a response or cancellation.
+    """Parse the request, response or cancellation of a small RPC. Each travels as a notice (a one-way message).
+
+    A request is returned in full, ready to be handled. For a response or cancellation, return only the message type and
+    the call id, which identifies the running call that it belongs to.
 
     Raises:
         ProtocolError: The message is malformed.
@@ -199,7 +202,7 @@ class UnaryCalls:
         link.wake()
 
     def _answer_at_length(self, lane: Priority, head: bytes, reply: bytes) -> None:
-        """Send a reply on a new stream, where flow control holds it back until the peer reads."""
+        """Send an RPC reply on its own flow-controlled stream. Used if it is large or the send queue is full."""
         mux = self._link.mux
         try:
             number = mux.open_stream(lane, head, answers=True)
@@ -211,7 +214,10 @@ class UnaryCalls:
     # Received messages.
 
     def take(self, lane: Priority, payload: bytes) -> UnaryRequest | None:
-        """Process a unary RPC's request, response or cancellation. Return a request that needs handling, or None.
+        """Process a message from the peer that belongs to a small RPC.
+
+        A new request is returned for the RPC server to handle. A response goes to the waiting caller, and a
+        cancellation stops the call's handler. These return None, as does a request refused for too many open calls.
 
         Raises:
             ProtocolError: The message is malformed.

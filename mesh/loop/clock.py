@@ -28,7 +28,10 @@ boottime = partial(time.clock_gettime, BOOTTIME)
 
 @dataclass(slots=True, eq=False)
 class Alarm:
-    """A timer with slack: `ring` is called from `due` on if the event loop is awake, and by `latest` in any case."""
+    """A timer that may fire at any time between `due` and `latest`, so that several timers can share one wake-up.
+
+    It calls `ring` before `latest` only if the event loop is awake anyway.
+    """
 
     ring: Callable[[], None]
     due: float = inf
@@ -87,7 +90,11 @@ class NodeClock(trio.abc.Clock, trio.abc.Instrument):
         return self._read() + self._offset
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Poll sockets directly while trio is idle, then return how many more seconds trio may sleep."""
+        """Return how many seconds trio may sleep. trio calls this when it has no task to run.
+
+        If possible, spend the idle time here instead, running the read callbacks of sockets that bypass trio's
+        scheduler.
+        """
         if self._failure is not None:
             raise self._failure
         arrivals = self.arrivals

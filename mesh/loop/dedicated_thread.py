@@ -61,7 +61,8 @@ class DedicatedThread:
     def do_within(self, limit_s: float, do: Callable[[], Any]) -> bool:
         """Run `do` in the thread, blocking the event loop for up to `limit_s`. Return whether it succeeded in time.
 
-        After True there is no result to collect. After a timeout or a failure, collect the result as after `start`.
+        On success its return value is discarded. If it failed or is still running, a task must collect the outcome with
+        `finished` or `pass_on`.
         """
         assert self._under_way is None, "one piece of work at a time"
         self._under_way = work = _Work(do, is_watched=True)
@@ -75,13 +76,13 @@ class DedicatedThread:
         return True
 
     async def pass_on(self, is_routine: Callable[[], bool], ended: Callable[[], None]) -> None:
-        """Call `ended` after each of the thread's jobs, without waking the calling task, until a job needs that task.
+        """Report the thread's finished jobs to a callback, which is cheaper than waking the calling task for each.
 
-        A job does if it fails or `is_routine` returns False. The caller then collects its result with `finished`.
+        Return when a job fails or needs more than the callback. The caller then collects its result with `finished`.
 
         Args:
             is_routine: Returns whether calling `ended` is enough to handle the job that just succeeded.
-            ended: Called after each routine job. It must not block, and may start the next job.
+            ended: The callback. It must not block, and may start the next job.
         """
 
         def ring() -> bool:
@@ -153,7 +154,7 @@ class _Work(Generic[T]):
         return False
 
     def was_watched(self) -> bool:
-        """Unblock the thread that is waiting synchronously for this job to end, and return whether there was one."""
+        """Return whether the event loop's thread is blocked waiting for this finished job, and if so unblock it."""
         try:
             self._watching.pop()
         except IndexError:

@@ -31,11 +31,14 @@ class Driver(Generic[OutputT]):
         self._sleep = Sleep(patient=patient)
 
     def wake(self) -> None:
-        """Wake the driver's task, which handles all inputs fed to the state machine by then as one batch."""
+        """Wake the task that runs the state machine, after an input. Inputs that arrive before it runs are batched."""
         self._sleep.wake()
 
     def look(self) -> None:
-        """Step the state machine inline, without waking the driver's task. For frequent inputs that arrive singly."""
+        """Fire the state machine's due timers and carry out its output now, in the calling task.
+
+        This saves waking the driver's task, and suits frequent inputs that arrive one at a time.
+        """
         if self._sleep.is_sound:
             self._look()
             self._sleep.move(self._machine.next_deadline())

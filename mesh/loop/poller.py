@@ -66,7 +66,7 @@ class DirectPoller:
                     self._takers[descriptor]()
 
     def trio_deadline(self) -> float:
-        """Return trio's next deadline, which a read callback may have changed."""
+        """Return the time of trio's next timeout, by which polling must stop. Read callbacks can change it."""
         deadline: float = self._trio.deadlines.next_deadline()
         return deadline
 

@@ -21,7 +21,7 @@ def next_beat(every_s: float = BEAT_S) -> float:
 
 
 async def beat(every_s: float = BEAT_S) -> None:
-    """Sleep for about `every_s`, until the tick that periodic tasks share, or slightly longer."""
+    """Sleep for about `every_s`. The end is aligned to a common tick (the beat), so periodic tasks wake together."""
     await Sleep(patient=True).until(next_beat(every_s))
 
 
@@ -52,7 +52,7 @@ class Sleep:
     def ends_soon(self) -> bool:
         """Whether the sleeping task is due to wake within `SOON_S` seconds.
 
-        A caller that postpones the wake-up on every input can skip doing so until this is true.
+        This saves timer resets: a timeout that every heartbeat extends needs to be moved only when it is about to fire.
         """
         return self.is_sound and self._due < self._now() + SOON_S
 
@@ -69,7 +69,10 @@ class Sleep:
         return trio.current_time() - max(self._due, slept_at)
 
     def move(self, due: float) -> None:
-        """Move the sleep's deadline. An expired deadline is kept, so that a stall of the process is still detected."""
+        """Change when the sleeping task wakes, unless that time has already passed.
+
+        An overdue task keeps its deadline, so that it can see how long it overslept and detect a stalled process.
+        """
         if due == self._due:
             return  # setting the alarm again close to its deadline would remove its slack
         now = self._now()

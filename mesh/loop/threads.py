@@ -96,7 +96,10 @@ class _WakeupPipe:
 
 
 def _bell() -> _WakeupPipe | None:
-    """Return this event loop's wake-up pipe for worker threads, or None if the loop has no direct poller."""
+    """Return the pipe through which pool threads wake this event loop when a job ends, creating it on first use.
+
+    Return None if the loop has no `DirectPoller` to watch the pipe.
+    """
     try:
         return _BELL.get()
     except LookupError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 BACKOFF_S_MIN = 0.1
 BACKOFF_S_MAX = 5.0
-"""A peer that comes back is found within this time, or sooner if gossip hears from it."""
+"""The longest pause between dials. A returning peer is found within this time, or sooner if gossip hears from it."""
 
 
 def backoff_s(failures: int, jitter: float) -> float:

@@ -196,7 +196,7 @@ class Dialer:
         return paths.finder.is_searching
 
     def probe(self, node_id: NodeId) -> None:
-        """Try a peer's own addresses, but no relay, on behalf of a node that asked this one to relay."""
+        """Start dialling a peer directly, because another node has asked this node to relay traffic to that peer."""
         if node_id in self._peers:
             paths = self.paths(node_id)
             paths.finder.probe(trio.current_time())
@@ -230,7 +230,10 @@ class Dialer:
         return min(self._bridge.gateways - self._links.linked() - {besides}, default=None)
 
     def offers_webrtc(self, link: Link) -> bool:
-        """Return whether this node is the end of the link that opens WebRTC channels."""
+        """Return whether this node should send a WebRTC offer to the link's peer.
+
+        If both nodes can use WebRTC, the one with the lower id sends the offer.
+        """
         return self._me < link.hello.node_id and not self.why_no_webrtc(link)
 
     def why_no_webrtc(self, link: Link) -> str:
@@ -242,7 +245,7 @@ class Dialer:
         return "" if self.open_webrtc is not None else f"WebRTC is not available on {self._me}"
 
     def _offer_as_relay(self, link: Link) -> None:
-        """Offer a newly linked node as a relay for the peers that this node is trying to reach."""
+        """Try a node that has just connected as a relay to the peers that this node is still trying to reach."""
         is_gateway = link.hello.node_id in self._bridge.gateways
         for paths in self._peers.values():
             if paths.finder.is_searching:
@@ -308,7 +311,10 @@ class Dialer:
             paths.wake_driver = None
 
     def _refreshed(self, paths: PeerPaths) -> PathFinder:
-        """Return the state machine that schedules dials to a peer, updated with its addresses and connection."""
+        """Bring the state machine that schedules dials to a peer up to date, and return it.
+
+        It learns the peer's current addresses, and whether the connection has opened, closed or recovered.
+        """
         self.link_changed(paths.node_id, "the peer closed the connection")
         if paths.finder.is_searching and paths.link is not None and not paths.link.is_silent():
             paths.finder.link_recovered()

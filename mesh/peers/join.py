@@ -147,8 +147,8 @@ class AdmissionHandler(Protocol):
     async def check(self, request: VerifiedJoin, deadline: float) -> None:
         """Raise if the cluster state already shows that this join request would be rejected.
 
-        A used-up invite token thus costs no Raft log entry, and its sender stays under the limits for unauthenticated
-        connections.
+        This early check keeps a used-up invite token from costing a Raft log entry, or from exempting its sender from
+        the limits on unauthenticated connections.
         """
 
     async def admit(self, request: VerifiedJoin, deadline: float) -> bytes:

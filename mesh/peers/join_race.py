@@ -99,8 +99,8 @@ class JoinRace:
     async def _attempt(self, route: Route) -> bool:
         """Connect to one of the invite's member addresses and send the join request.
 
-        Return False without sending if a request to another address is in progress, because a connection that waited
-        would time out.
+        Only one request may be in progress at a time. If another one is, disconnect and return False, because this
+        connection would time out while it waited.
         """
         async with self._connect(route) as ask:
             if self._turn is not None or self._outcome is not None:

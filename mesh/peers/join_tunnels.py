@@ -28,7 +28,10 @@ class OpenTunnel(Protocol):
 
 
 class JoinTunnels:
-    """Both ends of the tunnels by which a node with a public URL forwards a joining node to a trusted member."""
+    """Opens and accepts the tunnels that let a new node join through a trusted member that it cannot dial.
+
+    The new node connects to a node with a public URL, which tunnels the connection to that member.
+    """
 
     def __init__(self, trust: TrustStore, server: RpcServer, port: Port, open_tunnel: OpenTunnel) -> None:
         self._trust = trust

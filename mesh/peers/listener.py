@@ -125,11 +125,11 @@ class Port:
     async def _prove(
         self, tls: TlsStream, place: HandshakeSlot, transport: Transport
     ) -> Link | tuple[Link, BulkConnection] | None:
-        """Authenticate an inbound TLS connection according to its ALPN protocol, and return what to serve.
+        """Authenticate an inbound TLS connection, whose ALPN protocol says which of three kinds it is.
 
-        That is a member's main connection (link), or its existing link with a new connection for large RPCs.
-
-        Return None if nothing is left to do, as after a join request, which is handled here.
+        For a member's main connection, return the new `Link`. For an extra connection for large RPCs, return the
+        member's existing `Link` and the new connection. A join request is served here and returns None, as does an
+        unknown protocol from a newer member.
         """
         if tls.protocol() == ALPN_MESH:
             peer = self._trust.by_certificate(tls.peer_certificate() or b"")

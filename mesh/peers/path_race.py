@@ -106,10 +106,10 @@ class PathRace:
         return started
 
     def _may_start(self, now: float, path: Path) -> bool:
-        """Return whether a connection attempt may start now, or must leave earlier attempts their head start.
+        """Return whether a connection attempt may start now. Attempts are staggered, so earlier ones get a head start.
 
-        Each failure lets one more equally preferred attempt run concurrently, so that many useless relays take little
-        time.
+        After each failure, one more attempt of the same preference may run in parallel, to get through a long list of
+        useless relays quickly.
         """
         ahead = [other.rank for other, attempt in self._running.items() if now < attempt.ahead_until]
         return not any(rank < path.rank for rank in ahead) and ahead.count(path.rank) <= self._failures[path.rank]

@@ -225,7 +225,7 @@ class Peers:
     def link_to(self, node_id: NodeId) -> Link | None:
         """Return the open link to a peer, or None if there is none or the peer is untrusted.
 
-        Hot paths use this to call through `Link.questions` without a task per call.
+        Hot paths use the link to send small RPCs directly (`Link.questions`), which avoids a task per call.
         """
         return None if self._is_guest(node_id) else self._links.get(node_id)
 

@@ -51,7 +51,7 @@ CARRIED_MAX, CARRIED_FOR_ONE_MAX = 1024, 64
 
 
 class RelayedStream:
-    """Adapts a tunnel to the `Stream` interface, so that it can carry a relayed link."""
+    """Wraps a byte tunnel through a relay node as a `Stream`, so that it can be used like a direct connection."""
 
     def __init__(self, tunnel: Tunnel) -> None:
         tunnel.spare()

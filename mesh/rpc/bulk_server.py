@@ -47,12 +47,12 @@ class BulkServer:
         """The number of bulk connections closed for a protocol violation, by error code."""
 
     async def admit(self, tls: TlsStream) -> tuple[Link, BulkConnection]:
-        """Authorize a peer's extra connection for large RPCs, and return the peer's main connection (link) with it.
+        """Authorize a peer's extra connection for large RPCs. Return the peer's main connection (link) and the new one.
 
         The caller sets the timeout.
 
         Raises:
-            RefusedError: `STRANGER` if the peer is not a member. `NO_LINK` if this boot of the peer has no link to this
+            RefusedError: `STRANGER` if the peer is not a member. `NO_LINK` if the peer's process has no link to this
                 node, or has too many bulk connections.
             UnreachableError, ProtocolError: See `read_opening`.
         """
@@ -97,7 +97,10 @@ class BulkServer:
             ended.set()
 
     async def _read(self, link: Link, line: BulkConnection, nursery: trio.Nursery) -> None:
-        """Read requests, at most one ahead. Reading continues during a call, to detect that the caller disconnects."""
+        """Read requests from a connection for large RPCs, and run their handlers one at a time.
+
+        While a handler runs, reading continues for at most one more request, to detect that the caller disconnects.
+        """
         answered = trio.Event()
         answered.set()
         while (question := await self._next_question(line, answered)) is not None:
@@ -105,7 +108,10 @@ class BulkServer:
             nursery.start_soon(self._reply, link, line, question, answered, nursery.cancel_scope)
 
     async def _next_question(self, line: BulkConnection, answered: trio.Event) -> UnaryRequest | None:
-        """Return the next request once the previous response is sent, or None on EOF or timeout."""
+        """Read the next RPC request ("question"), and return it once the previous one has been answered.
+
+        Return None on EOF or timeout.
+        """
         with trio.move_on_after(SILENT_S):
             length = await line.next_length()
             if length is None:

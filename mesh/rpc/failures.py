@@ -30,7 +30,10 @@ def sole_error(error: BaseException) -> FreecloudError:
 
 
 async def told(answers: AsyncGenerator[AnswerT, None]) -> AsyncGenerator[AnswerT, None]:
-    """Yield a local streaming handler's responses, converting its exceptions as for a remote caller."""
+    """Yield the responses of a streaming RPC that this node makes to itself.
+
+    The handler's exceptions are converted to the errors that a caller on another node would receive.
+    """
     async with aclosing(answers):
         try:
             async for answer in answers:

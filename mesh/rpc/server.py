@@ -101,7 +101,9 @@ class RpcServer:
         method: Method[RequestT, ResponseT],
         handler: Callable[[Caller, RequestT, Callable[[ResponseT], None]], None],
     ) -> None:
-        """Register a fast-path handler that runs inline, because a task per call would cost more than most handlers.
+        """Register an RPC handler that is called promptly, as the request is read, instead of in a new task.
+
+        Starting a task would cost more than running most handlers.
 
         Args:
             method: A unary method with `Method.early` set.
@@ -180,9 +182,10 @@ class RpcServer:
         *,
         task_status: trio.TaskStatus[None],
     ) -> None:
-        """Serve a tunnel from this node to itself.
+        """Run the handler of a byte tunnel that this node opens to itself. Call this with `nursery.start`.
 
-        The task counts as started when the handler first uses the tunnel. An earlier error is raised to the opener.
+        That call returns when the handler accepts the tunnel by first using it, or raises the handler's error if it
+        fails before then.
         """
         handler = self._admit_tunnel(trust, caller, kind)
         with trio.move_on_at(caller.deadline) as scope:
@@ -210,14 +213,14 @@ class RpcServer:
     def notice_here(
         self, trust: TrustStore, caller: Caller, method: Method[RequestT, ResponseT], request: RequestT
     ) -> None:
-        """Handle a one-way message from this node to itself."""
+        """Handle a notice (a one-way message) that this node sends to itself."""
         _, handler = self._admit(trust, caller, method.name, CallType.NOTICE)
         handler(caller, request)
 
     # Remote calls.
 
     def take_notice(self, trust: TrustStore, caller: Caller, lane: Priority, payload: bytes) -> None:
-        """Handle a one-way message. An unauthorized or malformed message is dropped and counted."""
+        """Handle a peer's notice (a one-way message). An unauthorized or malformed one is dropped and counted."""
         name = payload[1 : 1 + payload[0]].decode("utf-8", "replace")
         try:
             method, handler = self._admit(trust, caller, name, CallType.NOTICE)
@@ -231,7 +234,10 @@ class RpcServer:
         handler(caller, request)
 
     def take_question(self, trust: TrustStore, peer: Caller, questions: UnaryCalls, question: UnaryRequest) -> None:
-        """Handle a single-frame unary call: inline if it has a fast-path handler, otherwise in a new task."""
+        """Handle a question (an RPC request that fits in one frame).
+
+        A non-blocking handler from `register_prompt` runs immediately; any other runs in a new task.
+        """
         caller = Caller(peer.node_id, question.deadline)
         prompt = self._prompt.get(question.method)
         if prompt is None:
@@ -244,7 +250,10 @@ class RpcServer:
             questions.answer(question, self._failure(error))
 
     async def answer_on_line(self, trust: TrustStore, node_id: NodeId, question: UnaryRequest) -> bytes:
-        """Handle a call from a bulk connection and return the encoded reply. Cancelled if the caller gives up."""
+        """Handle an RPC that arrived on a line (an extra connection for large RPCs), and return the encoded reply.
+
+        This is cancelled if the caller gives up.
+        """
         caller = Caller(node_id, question.deadline)
         reply = await self._reply_to(trust, caller, question, trio.CancelScope())
         return self._failure(_late(question.method)) if reply is None else reply

@@ -29,9 +29,10 @@ class Tunnel(Protocol):
         """Close the sending direction. Receiving continues."""
 
     def spare(self) -> None:
-        """Minimize buffering at this end of the tunnel.
+        """Make this end of the tunnel buffer as little as possible.
 
-        For a tunnel that relays a whole node-to-node connection, whose urgent frames must not wait behind a buffer.
+        Use this when the tunnel relays a connection between two nodes, because buffered data would delay that
+        connection's urgent frames.
         """
 
     async def aclose(self) -> None: ...
@@ -127,7 +128,7 @@ class LocalTunnel:
         await self._outgoing.aclose()
 
     def spare(self) -> None:
-        """Do nothing, because a local tunnel's buffer is already small."""
+        """Ignore the request to minimize buffering, because a local tunnel's buffer is already small."""
 
     async def aclose(self) -> None:
         self.close()

@@ -97,7 +97,7 @@ class UnauthenticatedBudget:
         self._refused: Counter[str] = Counter()
 
     def expect(self, member: NodeId, addresses: Iterable[str]) -> None:
-        """Record a member's addresses. Its connections are likely to come from the hosts of the TCP ones."""
+        """Record a member's TCP addresses, so that connections from those hosts get priority for handshake slots."""
         sources = []
         for address in addresses:
             with suppress(UsageError):  # the dialer reports an invalid address
@@ -107,7 +107,7 @@ class UnauthenticatedBudget:
         self._of_members = None
 
     def keep_only(self, is_member: Callable[[NodeId], bool]) -> None:
-        """Forget the addresses of removed members, so that they lose their priority."""
+        """Forget the addresses of removed members, so that their connections lose priority for handshake slots."""
         self._listens_at = {member: sources for member, sources in self._listens_at.items() if is_member(member)}
         self._came_from = {member: source for member, source in self._came_from.items() if is_member(member)}
         self._of_members = None
@@ -175,10 +175,10 @@ class UnauthenticatedBudget:
         return Reputation.FAILED if now < self._failed_until.get(source, -inf) else Reputation.UNKNOWN
 
     def _take_turn(self, repute: Reputation, now: float) -> bool:
-        """Count a new handshake against the rate limit for unknown or for previously failed addresses.
+        """Count a new inbound handshake against the rate limit, and return whether it is allowed.
 
-        Return False if it exceeds the limit. The burst is the maximum number of concurrent handshakes, and members'
-        addresses are exempt.
+        Unknown addresses share one limit, and addresses that recently failed to authenticate share another. Members'
+        addresses are exempt. Each limit allows a burst as large as the maximum number of concurrent handshakes.
         """
         if repute is Reputation.MEMBER:
             return True
@@ -190,9 +190,10 @@ class UnauthenticatedBudget:
         return True
 
     def _promise(self, place: HandshakeSlot, now: float) -> tuple[Reputation, bool, int, Progress]:
-        """Return the sort key for evicting unauthenticated connections: the lowest goes first, then the oldest.
+        """Rank an unauthenticated connection by how likely it is to be legitimate, to choose which one to evict.
 
-        A source that exceeds the per-address limit, as loopback can, ranks like one that failed to authenticate.
+        The lowest rank is evicted first, and the oldest among equals. An address with more connections than the
+        per-address limit (loopback may have that many) ranks like one that failed to authenticate.
         """
         crowd = self._crowds[place.source]
         repute = Reputation.FAILED if crowd > self.limits.address_max else self._repute(place.source, now)

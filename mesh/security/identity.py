@@ -66,7 +66,7 @@ class Identity:
 
     @property
     def seed(self) -> bytes:
-        """The node's raw private key, for the child process that decrypts the provider logins stored on this node."""
+        """The node's raw private key (its Ed25519 seed). A child process needs it to decrypt cloud provider logins."""
         return bytes(self._signing_key)
 
     def sign(self, domain: bytes, message: bytes) -> bytes:

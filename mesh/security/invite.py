@@ -114,9 +114,9 @@ def encode_token(token: InviteToken) -> str:
 
 
 def shortened(token: InviteToken) -> InviteToken:
-    """Drop an invite token's last members and forwarding URLs until its text fits the length limit.
+    """Return an invite token that lists fewer members and gateway URLs, if its text would otherwise be too long.
 
-    Long host names can make this necessary.
+    Entries are dropped from the end. Long host names can make this necessary.
     """
     while len(_text_of(token)) > TOKEN_BYTES_MAX:
         if len(token.gateways) > 1 or (token.gateways and len(token.pins) == 1):

@@ -182,7 +182,7 @@ class TlsStream:
         await self._stream.send_all(self._outgoing.read())
 
     def seal(self, payload: bytes | memoryview) -> None:
-        """Encrypt and buffer data. The next `send_all` sends it, even if its own payload is empty."""
+        """Encrypt data and buffer it without sending. The next `send_all` call flushes it, even `send_all(b"")`."""
         try:
             self._seal(payload)
         except ssl.SSLError as error:
@@ -256,9 +256,10 @@ class TlsStream:
         return trio.BrokenResourceError(f"TLS failed: {error.reason}")
 
     def carry_bulk(self) -> BulkStream | None:
-        """Tune the stream below TLS for throughput and return it, or return None if it does not support that.
+        """Return the raw stream underneath TLS, tuned for throughput, or None if it cannot carry bulk transfers.
 
-        Connections for large RPCs (`mesh.link.bulk_conn`) use it after the handshake, with their own encryption.
+        Connections for large RPCs (`mesh.link.bulk_conn`) use TLS only for the handshake, and then send over the raw
+        stream with their own encryption.
         """
         return self._stream.carry_bulk()
 

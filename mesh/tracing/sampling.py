@@ -23,7 +23,10 @@ class Sampler:
         self._sampled_at: deque[float] = deque(maxlen=per_second_max)
 
     def sample(self, now: float, caller: TraceContext | None) -> TraceContext | None:
-        """Return the parent of the operation's span, or None if the operation is not traced."""
+        """Decide whether to trace an operation. Return the trace context for its span, or None to skip tracing.
+
+        That is the caller's context if there is one, and otherwise a new trace.
+        """
         if not (self._rng.random() < self.rate if caller is None else caller.is_sampled):
             return None
         recent = self._sampled_at

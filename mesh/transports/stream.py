@@ -48,7 +48,8 @@ class Stream(Protocol):
     def carry_bulk(self) -> BulkStream | None:
         """Tune this stream for throughput instead of latency, and return it as a `BulkStream`.
 
-        Return None if it is not a direct TCP connection, or if it uses one of the reserved file descriptors.
+        Return None if it is not a direct TCP connection, or if the process was nearly out of file descriptors when it
+        opened.
         """
 
     async def aclose(self) -> None:

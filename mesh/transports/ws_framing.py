@@ -32,7 +32,7 @@ class StreamFraming:
         """The peer's close frame has arrived."""
 
     def encode(self, payload: bytes) -> bytes:
-        """Return one frame for the payload, after the pong for the latest ping if one is due."""
+        """Encode the payload as one WebSocket frame. If the peer's latest ping is unanswered, prepend a pong frame."""
         frame = self._frames.send_data(payload) if payload else b""
         if self._ping is None:
             return bytes(frame)

@@ -24,10 +24,8 @@ class Side(NamedTuple):
 def can_connect(one: Network, other: Network) -> bool:
     """Return whether WebRTC might connect two nodes, given their interface addresses and STUN results.
 
-    If not, the nodes do not start their WebRTC child processes.
-
-    One STUN server cannot tell a NAT that picks a port for each destination from one that picks it once, so a changed
-    port does not rule out an attempt.
+    This avoids starting the WebRTC child processes for a hopeless attempt. A NAT that changes the source port still
+    gets an attempt, because one STUN server cannot show whether it is a symmetric NAT.
 
     Raises:
         ProtocolError: An interface address is invalid.

@@ -13,9 +13,10 @@ _CANDIDATE = re.compile(r"a=candidate:\S+ 1 udp [0-9]{1,10} (\S+) ([0-9]{1,5}) t
 
 
 def sanitize(sdp: str) -> str:
-    """Return the description with only its UDP candidates at unicast IP addresses, at most `CANDIDATES_MAX`.
+    """Validate a WebRTC session description (SDP), and return it without unsafe or unusable ICE candidates.
 
-    aioice would resolve a candidate that has a `.local` name by multicast DNS.
+    Only UDP candidates with unicast IP addresses are kept, at most `CANDIDATES_MAX`. Host names are dropped because the
+    ICE library, aioice, would look up a `.local` name by multicast DNS.
 
     Raises:
         ProtocolError: It does not describe exactly one data channel transport.

@@ -63,10 +63,10 @@ CONNECT = Method("webrtc.connect", Description, Description, CODEC, Role.TRUSTED
 
 
 class WebRtc:
-    """Opens and accepts data channels while `run` runs.
+    """The service that opens WebRTC data channels to other nodes and accepts theirs. It is active during `run`.
 
-    A node takes part only if it has a STUN server or its mesh has a gateway. Otherwise its owner has not asked for
-    connections across networks, and it opens no UDP port for them.
+    A node uses WebRTC only if it has a STUN server or its mesh has a gateway (a node with a public URL). Otherwise its
+    owner has not asked for connections across networks, so it opens no UDP port for them.
 
     Args:
         stun: The STUN server as `HOST:PORT`, or "" to contact none.
@@ -101,7 +101,7 @@ class WebRtc:
         server.register(CONNECT, self._connect)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Host the tasks of the WebRTC child process and the data channels accepted from peers, until cancelled."""
+        """Run the WebRTC service until cancelled: manage the child process and serve inbound data channels."""
         async with trio.open_nursery() as self._nursery:
             try:
                 task_status.started()

@@ -105,12 +105,12 @@ class Connection:
         return f"main.s{table}"
 
     def compared(self, table: int, column: Column) -> str:
-        """Return the SQL expression by which a column is compared, in the form that the table can use for lookups."""
+        """Return the SQLite expression to use for a column in comparisons, so that an index or shard lookup applies."""
         text = compared(column, name := f"c{column.number}")
         return f"k{column.number}" if text != name and table in self._sharded() else text
 
     def begin(self, moment: Callable[[], StatementContext]) -> None:
-        """Start a statement. The settings, role and timestamps for SQL functions are built lazily: few need them."""
+        """Start a statement. `moment` builds its settings, role and timestamps, but only if a SQL function asks."""
         self._moment, self._make_moment = None, moment
 
     @contextmanager

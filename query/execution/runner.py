@@ -46,11 +46,17 @@ CATCH_UP_PAUSES_S = (0.0, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
 
 
 class NeedsThread(apsw.InterruptError):
-    """Raised when a statement on the event loop must wait for other nodes. It restarts in a thread, not marked slow."""
+    """Aborts a statement that would block the event loop waiting for other nodes, so that it restarts in a thread.
+
+    This does not mark the statement as slow.
+    """
 
 
 class NeedsWorker(Exception):
-    """A statement exceeded its time slice and should restart in the worker process. Its effects have been undone."""
+    """Aborts a statement that is too slow for the event loop, so that it restarts in a separate worker process.
+
+    Its effects have been undone.
+    """
 
 
 class Runner:
@@ -105,9 +111,9 @@ class Runner:
         return self.timeout_s if self.deadline is None else max(0.0, self.deadline - time.monotonic())
 
     def begin_nesting(self) -> None:
-        """Make a statement and those nested in its functions share one `statement_timeout`, and stay in this process.
+        """Start one `statement_timeout` deadline for a statement and all the SQL that its functions run.
 
-        The caller ends this by clearing `deadline`.
+        The statement can then no longer be offloaded to another process. The caller clears `deadline` afterwards.
         """
         self.deadline, self._statement, self.may_leave = time.monotonic() + self.timeout_s, 0, None
 
@@ -128,7 +134,7 @@ class Runner:
             raise self._ended()
 
     def pace(self) -> Pace:
-        """Return a checkpoint to await between batches of work. It raises 57014 on a cancel or timeout."""
+        """Return an async function that lets other tasks run during long work; it raises 57014 on cancel or timeout."""
         ends = time.monotonic() + self.limit_s
 
         async def between() -> None:
@@ -212,7 +218,10 @@ class Runner:
             self._until = NEVER
 
     def _take_turn(self, job: Callable[[], T], seconds: float) -> T:
-        """Run SQLite work on the event loop for one time slice, plus a second one for Python to process the results."""
+        """Run a SQLite job on the event loop with a CPU time limit, so that it cannot stall other sessions.
+
+        The limit is twice `seconds`, which leaves Python time to process SQLite's results.
+        """
         self._job_deadline = CpuBudget(2 * seconds, min(self._until, self._ends))
         return run_until(self._job_deadline, partial(translated, job))
 

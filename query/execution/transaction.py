@@ -182,7 +182,7 @@ class Transaction:
             raise error
 
     def _is_outdated(self, *, is_strict: bool) -> bool:
-        """Return whether concurrent DDL, or a `setval` on a sequence that it drew from, invalidates the statement."""
+        """Return whether the statement must restart after concurrent DDL, or a `setval` on a sequence that it used."""
         newest = self.tools.short_reads.newest_catalog()
         shared = (each for each in self.taken if self.own_sequences(each[0]) is None)
         is_old = not newest.plans_as(self.stored) if is_strict else is_affected(self.holder.needs, self.stored, newest)
@@ -228,7 +228,7 @@ class Transaction:
         return self.tools.locks.let_refer(self.holder, parents)
 
     def let_go(self) -> None:
-        """Release the locks taken since the last savepoint after an error, because that work cannot commit."""
+        """Handle a failed statement: release the locks taken since the last savepoint, as that work cannot commit."""
         if not self.savepoints:
             self.registration.end()
         self.tools.locks.release(self.holder, kept=self.savepoints[-1].locks if self.savepoints else None)
@@ -256,7 +256,10 @@ class Transaction:
             self.define([(oid, self.catalog.find(oid))])  # see `query.execution.sequence.cache`
 
     def own_sequences(self, sequence: int) -> OwnSequences | None:
-        """Return the local allocator of a new, restarted or temporary sequence; None if values come through Raft."""
+        """Return the allocator of `nextval` values for a private sequence, or None if Raft allocates them.
+
+        A sequence is private if it is temporary, or if this transaction created or restarted it.
+        """
         if sequence in self.stored.objects or sequence in self.restarts:
             return self.restarts.get(sequence)
         return self.tools.temporary.sequences if self.is_temporary(sequence) else self.own

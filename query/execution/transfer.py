@@ -15,7 +15,7 @@ MovedRow = tuple[int, int, int, int, tuple[Value, ...] | None]
 
 @dataclass(frozen=True, slots=True)
 class Extent:
-    """A summary of a transaction's writes for another process: write and row counters, and the columns written."""
+    """A summary of how much a transaction has written, sent to another process that continues the transaction."""
 
     version: int
     new: int  # the id of the last inserted row

@@ -202,9 +202,10 @@ class SqlSession:
         await self._plan(prepared, self.state.catalog)
 
     def _raise_unknown(self) -> None:
-        """Raise the saved error if the last statement proposed a commit whose outcome is unknown.
+        """If it is unknown whether the last statement's commit succeeded, raise the saved error that says so.
 
-        An error from replanning that statement would wrongly suggest that it had no effect.
+        It takes precedence over an error from replanning the statement, which would wrongly imply that nothing
+        committed.
         """
         if isinstance(self.state.untold, OutcomeUnknown):
             raise self.state.untold
@@ -250,7 +251,7 @@ class SqlSession:
     async def _execute_somewhere(
         self, prepared: PreparedStatement, parameters: Sequence[Value], *, is_last: bool
     ) -> Execution:
-        """Execute a statement in this process, and restart it in the separate worker process if it proves slow."""
+        """Execute a statement here and, if it proves slow, restart it in the worker process for long statements."""
         is_first = self.state.transaction is None
         try:
             return await self._execute_any(prepared, parameters, is_last=is_last)

@@ -60,7 +60,10 @@ def now_us() -> int:
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """The parameters for the query inside a utility statement, and whether that statement is the whole transaction."""
+    """The bind parameters passed to a utility statement, such as EXPLAIN or DECLARE, for the query that it wraps.
+
+    `is_alone` means that the statement is the whole transaction.
+    """
 
     types: tuple[int, ...] = ()
     values: Sequence[Value] = ()
@@ -211,7 +214,10 @@ class SessionState:
         return True
 
     def place(self, catalog: Catalog) -> PlanEnvironment:
-        """Return the database, role, search path and settings for planning; the same object while they are equal."""
+        """Return the environment in which statements are planned: database, role, search path and settings.
+
+        The same object is returned until they change, so that callers can compare by identity.
+        """
         if catalog is self._place_in and self._known_place is not None:
             return self._known_place
         role, login = catalog.role(self.bearings.role), catalog.role(self.user)
@@ -226,7 +232,10 @@ class SessionState:
         return self._known_place
 
     def require(self, transaction: Transaction, needs: Collection[Need]) -> None:
-        """Raise 42501 unless the role now has these privileges. Dropped objects use the snapshot's grants."""
+        """Raise 42501 unless the current role has these privileges according to the latest grants.
+
+        For an object that has since been dropped, use the grants in the transaction's snapshot.
+        """
         seen, newest = transaction.catalog, transaction.granted or transaction.catalog
         require_all(newest, self.place(newest).role, needs)
         if newest is not seen:
@@ -239,7 +248,10 @@ class SessionState:
         error.detail = error.why = with_labels(error.detail, self.settings)
 
     def is_leased(self) -> bool:
-        """Return whether a Raft read lease proves this node's replica current. Check again after computing a result."""
+        """Return whether this node can serve a linearizable read locally, under a Raft read lease.
+
+        The lease may expire, so check again after computing the result.
+        """
         return self.bearings.read_level != QUORUM and self.shared.access.is_newest()
 
     def moment(self, statement_us: int) -> StatementContext:

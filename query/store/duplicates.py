@@ -84,7 +84,7 @@ class Duplicates:
 
     @contextmanager
     def unwatched(self) -> Iterator[None]:
-        """Stop queueing written rows for duplicate-key checks during the block, whose writes must change no values."""
+        """Suspend duplicate-key tracking during a `with` block whose writes change no values, as in a backfill."""
         self._state.connection.set_update_hook(None)
         try:
             yield
@@ -133,7 +133,7 @@ class Duplicates:
         return alike[0] if len(alike) > 1 else None
 
     def _is_known(self, watch: _Watch) -> bool:
-        """Return whether the duplicate scan has finished and its result still holds.
+        """Return whether the background scan of an index for duplicate keys has finished and its result still holds.
 
         The scan stops at the lowest duplicate key. If that duplicate is gone, the next one could be anywhere.
         """

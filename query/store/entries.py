@@ -130,9 +130,10 @@ class SharingCommit(Commit):
 
 @dataclass(frozen=True, slots=True)
 class Reliance:
-    """The tables on which a committing transaction relied on locks, and the lock manager's epoch that granted them.
+    """The locks that a commit relies on: the locked tables, and the epoch of the lock manager that granted them.
 
-    It reveals conflicts after a lock manager failover that row version checks miss; see `query.store.lock_epochs`.
+    After a failover, a new lock manager may grant the same locks again. Nodes use this record to detect such conflicts,
+    which row version checks miss; see `query.store.lock_epochs`.
     """
 
     tenure: int  # the lock epoch in which all the locks were held
@@ -154,7 +155,7 @@ class RelyingCommit(SharingCommit):
 
 @dataclass(frozen=True, slots=True)
 class RowImages:
-    """Copies of a sharded table's rows that a commit's conflict checks need, and that may exist only on shard nodes."""
+    """Copies of a sharded table's rows, sent with a commit so that nodes without the shards can check for conflicts."""
 
     table: int
     definition: int  # as in `TableChanges`
@@ -200,10 +201,11 @@ class Stage:
 @SQL.message("sql.fragment")
 @dataclass(frozen=True, slots=True)
 class Fragment:
-    """A Raft entry with a byte range of one large row, or of a set of catalog changes, that exceeds one entry.
+    """A Raft entry that carries a slice of a row, or of a set of catalog changes, too large for a single entry.
 
-    The joined fragments are a `Commit` encoded by `JOINED`, whose rows are treated like those of a `Stage`. If it has
-    no rows and is the transaction's first part, it carries the final commit's catalog changes and read set.
+    Concatenated, the fragments decode (with the codec `JOINED`) to a `Commit`, whose rows stay invisible until the
+    transaction commits. If it has no rows and is the first data that the transaction sent, it carries the final
+    commit's catalog changes and read set instead.
     """
 
     transaction: bytes

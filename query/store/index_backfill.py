@@ -198,9 +198,9 @@ class IndexBackfill:
         edit_schema(self._state, index.name, sql=whole(self._statement(index.name)))
 
     def rest(self) -> None:
-        """Turn SQLite's `writable_schema` off if no index is being backfilled.
+        """Turn SQLite's `writable_schema` back off if no index is being backfilled.
 
-        While it is on, SQLite does not report a row that is missing from an index as corruption.
+        Backfills keep it on, so that SQLite does not report rows missing from an incomplete index as corruption.
         """
         assert not self._state.is_changing, "a rollback could bring back one that is not"
         if self._state.row(_UNFILLED) is None:

@@ -26,7 +26,10 @@ _FORGET_DROPPED = "DELETE FROM tenures WHERE abs(oid) NOT IN (SELECT oid FROM ch
 
 
 class LockEpochs:
-    """Records which lock manager's locks each table was last committed under, to detect conflicts after a failover."""
+    """Detects commits whose locks were granted twice, by the old and the new lock manager around a failover.
+
+    For each table, it stores the epoch of the lock manager that granted the latest commit's locks.
+    """
 
     def __init__(self, state: SqliteState) -> None:
         self._state = state

@@ -57,7 +57,7 @@ class References:
         self._before: dict[tuple[int, Value], tuple[Value, ...]] = {}
 
     def note_redefined(self, table: Table) -> None:
-        """Record that the entry changes this table's definition."""
+        """Record that the Raft entry redefines this table, so NOT VALID foreign keys from or to it go unchecked."""
         self._redefined += (table.oid,)
 
     def _is_passed_over(self, table: Table, foreign: ForeignKey) -> bool:

@@ -64,7 +64,7 @@ class Staging:
                 yield from piece.images
 
     def with_definitions(self, commit: Commit) -> Commit:
-        """Return the commit with its catalog changes restored, if they were too large for it and were staged."""
+        """Return the commit with its catalog changes filled in, if their size forced them into earlier Raft entries."""
         first = None
         if self._state.row("SELECT 1 FROM staged WHERE transaction_id = ?", (commit.staged,)):  # else `tables` raises
             first = next(self._pieces(commit.staged))

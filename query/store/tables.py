@@ -96,7 +96,7 @@ def open_store(folder: Path, key: bytes, *, has_others: Callable[[], bool] = lam
 
 
 def _has_rows_alone(commit: Commit) -> bool:
-    """Return whether a commit has only inline row changes: no DDL, TRUNCATE, sequences, lock checks or sharding."""
+    """Return whether a commit fits in one entry and only changes rows: no DDL, TRUNCATE, sequences, locks or shards."""
     if commit.objects or commit.staged or commit.sequences or type(commit) is not Commit:
         return False
     for changes in commit.tables:  # noqa: SIM110 - `any` would take as long as all the rest
@@ -257,7 +257,10 @@ class StoreTables:
         return done()
 
     def refuse(self, payload: bytes) -> None:
-        """Clean up after a slow commit was rolled back: clear the catalog cache and delete the data it sent ahead."""
+        """Clean up after a long-running commit was refused and rolled back.
+
+        Clear the catalog cache, and delete the data that the transaction sent in earlier Raft entries.
+        """
         self._forget(self._entry(payload))
 
     def break_off(self) -> None:

@@ -18,7 +18,7 @@ Defined = Mapping[int, Object | None]
 
 
 def refuse_clashes(own: Defined, before: Catalog, newest: Catalog) -> None:
-    """Raise 40001 if the changes between two catalogs conflict with the transaction's own DDL."""
+    """Raise 40001 if the transaction's DDL conflicts with DDL committed between the catalogs `before` and `newest`."""
     if newest is before or not own:
         return
     numbers = before.objects.keys() | newest.objects.keys()
@@ -29,7 +29,7 @@ def refuse_clashes(own: Defined, before: Catalog, newest: Catalog) -> None:
 
 
 def _is_moved(old: Object | None, new: Object | None) -> bool:
-    """Return whether only a sequence's value changed, as with `setval`, which is not transactional."""
+    """Return whether a catalog change only moved a sequence's position, as `setval` does. That is no DDL conflict."""
     return isinstance(old, Sequence) and old == new
 
 

@@ -61,10 +61,10 @@ async def take_changed(
 
 
 async def is_late(transaction: Transaction, found: Sequence[Changed], races: RaceDetector) -> bool:
-    """Return whether the statement must restart, because its rows or keys changed before it locked them.
+    """Return whether a statement got its locks too late and must restart: its rows or keys had already changed.
 
-    An upsert first releases its new key locks: it may have to wait for a transaction that has the row and needs the key
-    next.
+    If so, an upsert releases the key locks that it just took. Otherwise it could deadlock with a transaction that has
+    locked the row and needs the key next.
     """
     is_lost = await races.is_lost(found)
     if races.layer_of_keys is None:
@@ -76,9 +76,9 @@ async def is_late(transaction: Transaction, found: Sequence[Changed], races: Rac
 
 
 def _new_layer(transaction: Transaction) -> int:
-    """Start a group of locks that the transaction can release separately, and return its number.
+    """Start a layer, a group of locks that the transaction can release separately, and return its number.
 
-    Earlier groups since the last savepoint are merged first.
+    Earlier layers since the last savepoint are merged first.
     """
     transaction.holder.forget(transaction.savepoints[-1].locks if transaction.savepoints else 0)
     return transaction.holder.save()
@@ -132,7 +132,7 @@ async def take_read(transaction: Transaction) -> bool:
 
 
 async def take_rows(transaction: Transaction, rows: Rows, strength: int) -> bool:
-    """Lock rows that a constraint check depends on. Return False after a wait, when they may not be locked yet."""
+    """Lock rows that a constraint check depends on. Return False if it had to wait; the caller must then retry."""
     tools, holder = transaction.tools, transaction.holder
     if tools.locks.keeper is not None:
         wants = [want for table, numbers in rows.items() for want in rows_wanted(table, strength, numbers)]
@@ -197,9 +197,9 @@ async def wait_for(transaction: Transaction, other: Holder) -> None:
 
 
 def _were_only_locked(transaction: Transaction) -> bool:
-    """Return whether the rows that a transaction waited for were only locked, and not changed, since its snapshot.
+    """Return whether the rows that a transaction waited for are unchanged since its snapshot, so it can continue.
 
-    False also if they are too many to check, or if the transaction wants to delete them or change their keys.
+    Return False also if there are too many to check, or if the transaction wants to delete them or change their keys.
     """
     tools, (rows, strength) = transaction.tools, transaction.holder.refused or (0, NO_LOCK)
     if isinstance(rows, int) or strength == REMOVAL or sum(map(len, rows.values())) > FEW_ROWS:

@@ -69,7 +69,10 @@ class Holder:
         """Callbacks to run when this holder releases locks."""
 
     def note(self, plan: Plan) -> None:
-        """Remember an executed statement's plan, to decide later if the transaction may commit after losing locks."""
+        """Record the plan of a statement that the transaction ran.
+
+        If its locks are lost, as in a leader change, the plans show whether it can still commit safely.
+        """
         if len(self.plans) < PLANS_MAX:
             self.plans += (plan,)
 
@@ -111,9 +114,10 @@ class Holder:
         self.merged = kept if self.merged is None else min(self.merged, kept)
 
     def follow(self, merged: int, layer: int) -> None:
-        """Mirror on the leader the savepoint levels by which another node's transaction groups its locks.
+        """Update the leader's record of a remote transaction's locks to match that transaction's savepoints.
 
-        Levels after `merged` are merged into it, and empty ones are then added up to `layer`.
+        Locks are grouped in one level per savepoint. Levels after `merged` are merged into that level, and empty levels
+        are then added up to number `layer`.
         """
         if merged < len(self.layers):
             self.forget(merged)
@@ -121,7 +125,10 @@ class Holder:
             self._add_layer()
 
     def has(self, table: int, numbers: AbstractSet[int], strength: int) -> bool:
-        """Return whether one of this transaction's sets of locked rows has all these rows, at least this strongly."""
+        """Return whether the transaction has already locked all these rows, in this lock mode or a stronger one.
+
+        The rows count only if they were all locked in the same mode and at the same savepoint level.
+        """
         return any(
             whose == table and held >= strength and numbers <= own
             for layer in self.layers
@@ -146,7 +153,10 @@ class Holder:
         return self in seen
 
     def awaited(self) -> set[Holder]:
-        """Return the holders that block this one. Only one sharer of a row lock counts, as in PostgreSQL."""
+        """Return the transactions that this one waits for, for deadlock detection.
+
+        If several transactions share the row lock that it wants, only one of them counts, as in PostgreSQL.
+        """
         first, others = self.waits_for, self.in_the_way  # read once, because the caller may be another thread
         if first is None:
             return set()
@@ -170,7 +180,7 @@ def as_parent(table: int) -> int:
 
 
 class CachedInsertLock(Holder):
-    """A cached insert lock, which lets another node insert into a table without lock requests.
+    """A lock that another node keeps across transactions, so that it can insert into a table without lock requests.
 
     See `query.locking.insert_locks`.
     """
@@ -181,7 +191,7 @@ class CachedInsertLock(Holder):
         self._call_back: Callable[[], None] | None = call_back
 
     def call_back(self) -> None:
-        """Ask the node that holds this permission to insert without locking to return it. Later calls do nothing."""
+        """Ask the node that caches this insert lock to release it. Later calls do nothing."""
         call, self._call_back = self._call_back, None
         if call is not None:
             call()

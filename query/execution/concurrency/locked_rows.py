@@ -58,7 +58,7 @@ class RowLockConflict(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ShareLockedRows:
-    """The rows locked FOR SHARE or FOR KEY SHARE, as a commit lists them to verify that they are unchanged."""
+    """The rows that a transaction locked FOR SHARE or FOR KEY SHARE. Its commit verifies that they are unchanged."""
 
     seen: tuple[RowsSeen, ...]
     as_changes: tuple[TableChanges, ...]  # the same rows as no-op updates, for a mesh below `SHARING_LEVEL`
@@ -111,15 +111,18 @@ class LockedRows:
         return self._last
 
     def rely(self, sqlite: apsw.Connection) -> None:
-        """Record the Raft index from which the transaction's reads may depend on its locks; only the first call counts.
+        """Record the Raft index at which the transaction starts to rely on its locks. Later calls do nothing.
 
-        The commit uses it to detect conflicting locks that another leader has granted.
+        The commit is refused if, after that index, a transaction committed with conflicting locks from another leader.
         """
         if not self.since:
             self.since = sqlite.execute("SELECT max(entry) FROM store.changed").get
 
     def rely_since(self, since: int) -> None:
-        """Adopt from another process the Raft index since which the transaction relies on locks, if it is earlier."""
+        """Record that the transaction has relied on its locks since this Raft index, unless an earlier one is known.
+
+        The index comes from another process that ran part of the transaction.
+        """
         self.since = min(self.since, since) or self.since or since
 
     def packed(self) -> bytes:
@@ -217,7 +220,10 @@ class LockedRows:
                 self._fetched[table, number] = (number, *(values[column - 1] for column in columns))
 
     def _keys_of(self, sqlite: apsw.Connection, stored: Catalog, table: int, row: int) -> Staying | None:
-        """Return a row's key columns and their values, or None if they are too long or the row is deleted."""
+        """Return the key columns and values of a row locked FOR KEY SHARE, for the commit to verify.
+
+        Return None if the values are too long or the row is deleted.
+        """
         columns = _key_columns(stored, table)
         listed = "".join(f", c{number}" for number in columns)
         text = f"SELECT _id{listed} FROM store.t{table} WHERE _id = ?"
@@ -306,7 +312,7 @@ class LockedRows:
                 yield ChangedRows(table, catalog.entry_of(table), (), updated=rows)
 
     def to_look_at(self, changes: Sequence[ChangedRows], catalog: Catalog) -> ShareLockedRows | None:
-        """Return the share-locked rows for a commit with these changes to verify, or None if there are none."""
+        """Return the rows locked FOR SHARE or FOR KEY SHARE, which must be unchanged at commit, or None."""
         if not self.shared:
             return None
         own = {

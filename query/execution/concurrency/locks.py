@@ -145,7 +145,10 @@ class RowLocks:
             self._keyed.add(holder)
 
     def to_skip(self, holder: Holder, taken: BlockedRequest) -> tuple[int, ...]:
-        """Return locked rows for SKIP LOCKED to skip: some requested ones, and some that a retry would likely find."""
+        """Return ids of rows that other transactions have locked, for a SKIP LOCKED query to skip when it retries.
+
+        To save further retries, they include locked rows that the query has not requested yet.
+        """
         table = taken.table
 
         def some(numbers: Iterable[int]) -> Iterable[int]:
@@ -194,7 +197,7 @@ class RowLocks:
 
     @property
     def have_keys(self) -> bool:
-        """Whether any transaction holds locks for its constraint checks, so that even inserts may have to wait."""
+        """Whether any transaction holds locks for unique or foreign key checks. If so, even an INSERT may block."""
         return bool(self._keyed)
 
     def take_keys(self, holder: Holder, keys: Keys, *, is_last: bool) -> Holder | None:
@@ -219,8 +222,8 @@ class RowLocks:
     def let_refer(self, holder: Holder, parents: Scope) -> bool:
         """Return whether a committing transaction may skip locking the rows that its foreign keys reference.
 
-        The keys are then checked only when the commit is applied. Until the transaction ends, it holds one lock per
-        referenced table instead, for which FOR UPDATE on that table waits.
+        If so, the foreign keys are checked only when the commit is applied. The transaction gets one lock per
+        referenced table instead, which blocks FOR UPDATE on that table until the transaction ends.
         """
         if self.keeper is not None or self.tables.are_intended(parents):
             return False
@@ -231,7 +234,7 @@ class RowLocks:
         return True
 
     def end_permit(self, permit: CachedInsertLock) -> None:
-        """End a permission to write without row or key locks, once all its writes are committed or rejected."""
+        """Release a table-wide lock that stood in for individual row and key locks, after its writes have finished."""
         self.permits.remove(permit)
         self.release(permit)
 
@@ -260,16 +263,20 @@ class RowLocks:
         return [each for each in dict.fromkeys(noted) | self._large if each is not but and has_rows_of(each, table)]
 
     def may_permit(self, scope: Scope) -> bool:
-        """Return whether a node may be allowed to insert into a table without lock requests: no insert would wait.
+        """Return whether a node can safely be allowed to insert into a table without requesting locks each time.
 
-        A key that is only referenced already exists, so it blocks no insert.
+        It can if no current lock could block an insert. Locks on referenced keys do not count: those keys already
+        exist.
         """
         with self._lock:
             has_keys = any((oid, UPDATE) in layer for each in self._keyed for layer in each.layers for oid in scope[1:])
             return not has_keys and all(map(self.tables.is_open, scope[:1])) and not self.tables.are_intended(scope[1:])
 
     def _call_back(self, holder: Holder, oids: Collection[int]) -> CachedInsertLock | None:
-        """Recall all permissions to insert without locking that cover these tables or keys; return one to wait for."""
+        """Ask nodes to release the insert locks that they cache on these tables or unique keys.
+
+        Return one such lock for the transaction to wait for, or None if there is none.
+        """
         found = None
         for permit in self.permits:
             if not permit.scope.isdisjoint(oids) and permit.waits_for is not holder:

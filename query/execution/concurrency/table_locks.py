@@ -42,7 +42,7 @@ def has_rows_of(holder: Holder, table: int) -> bool:
 
 
 def _mark(table: int, mode: str) -> tuple[int, int]:
-    """Return the key that lists a table lock among a savepoint's row locks, so that ROLLBACK TO releases it too."""
+    """Return the dictionary key under which a savepoint records a table lock, so that ROLLBACK TO releases it."""
     return -table, MODES.index(mode)
 
 
@@ -80,15 +80,16 @@ class TableLocks:
         return table not in self._closing.values() and all(map(AGAINST_WRITING.isdisjoint, modes))
 
     def intend(self, holder: Holder, keys: Iterable[int]) -> None:
-        """Take intention locks on unique keys, so that no node gets a new permission to insert without locking them.
+        """Declare that a transaction will lock values of these unique keys (an intention lock).
 
-        Otherwise a long statement might have to wait for the recall of such a permission on every restart.
+        This stops nodes from getting new permissions to insert without locking. Otherwise a long statement might have
+        to wait for such a permission to be revoked each time it restarts.
         """
         for key in keys:
             self.give(holder, key, WRITING)
 
     def are_intended(self, keys: Iterable[int]) -> bool:
-        """Return whether an open transaction has an intention lock on one of these keys."""
+        """Return whether an open transaction has declared that it will lock values of one of these keys."""
         return any(key in modes for key in keys for modes in list(self._modes.values()))
 
     @contextmanager

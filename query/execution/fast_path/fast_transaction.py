@@ -70,9 +70,10 @@ class FastPathTransaction(Transaction):
         return None
 
     def own_few(self, change: SmallChange, *, is_last: bool = False) -> Sequence[Own] | None:
-        """Return the transaction's uncommitted rows in the tables that a small write reads.
+        """Return the transaction's own uncommitted rows that a small INSERT, UPDATE or DELETE must see.
 
-        Return None if locks, constraints or the number of these rows rule out the synchronous fast path (`change_few`).
+        Return None if the write cannot take the synchronous fast path (`change_few`): there are too many such rows, or
+        it needs locks or constraint checks that the path lacks.
         """
         tools = self.tools
         if tools.locks.tables or self.locked:
@@ -241,14 +242,16 @@ class FastPathTransaction(Transaction):
 
     @property
     def reads(self) -> dict[int, int]:
-        """The read set: the tables in which a concurrent change fails the commit, with their last change's Raft index.
+        """The tables that must stay unchanged until the commit, each with the Raft index of its last change.
 
-        The client's session records all of them, even for statements that run in the worker process.
+        This includes tables read by statements that were offloaded to another process.
         """
         return self._reads
 
     async def hand_over(self, version: int) -> tuple[Iterable[MovedRow], Terms]:
-        """Export the uncommitted rows after write number `version`, and the transaction's state, for another process.
+        """Export the transaction's state and uncommitted rows, so that another process can continue it.
+
+        The rows of its first `version` writes are omitted.
 
         Raises:
             SqlError: 57014 if cancelled.

@@ -171,9 +171,10 @@ class ShortReads:
         return found if is_known and (not read.tables or self._access.is_newest()) else None
 
     def knows_catalog(self, read: ShortRead) -> bool:
-        """Return whether the catalog of a query that just ran is still this node's current one.
+        """Return whether a query that just ran was planned with this node's current catalog.
 
-        A query without tables needs an explicit check, because SQLite notices changes only when it reads the file.
+        A query that reads tables was checked as it ran. Others are checked here, because SQLite notices changes only
+        when it reads the file.
         """
         return bool(read.tables) or (self._sqlite is not None and self._look_at(self._sqlite, read.stored))
 
@@ -196,7 +197,7 @@ class ShortReads:
         return self._number(stamp_query(self._catalogs.newest, table), (row, known))
 
     def has_lost_key(self, table: int, row: int, stamp: int, match: str, key: Sequence[Value]) -> bool:
-        """Return whether a row that had this key and stamp has changed, and no row has the key now."""
+        """Return whether a key value has disappeared: its row changed after it was read, and no row has it now."""
         return self.stamp(table, row, stamp) != stamp and self.row_with(table, match, key) is None
 
     def row_with(self, table: int, match: str, key: Sequence[Value]) -> int | None:
@@ -220,9 +221,9 @@ class ShortReads:
         return int(found[0][0]) if found and found[0][0] is not None else None
 
     def _numbers_aside(self, text: str, inputs: Sequence[Value]) -> Sequence[Sequence[int]]:
-        """Run an internal query from a thread, on a pooled connection.
+        """Run an internal query from a thread, on a pooled SQLite connection.
 
-        On the event loop's connection it would block other queries, or pin them to its snapshot.
+        Sharing the event loop's connection would block other queries, or make them read this query's snapshot.
         """
         try:
             connection = self._aside.pop()

@@ -11,9 +11,10 @@ from query.types import BYTEA
 
 
 def with_deferred_calls(query: BoundQuery) -> tuple[BoundQuery, tuple[int, ...]] | None:
-    """Rewrite a query to return the arguments of volatile user-defined functions, so that they can be called later.
+    """Rewrite a query to return the arguments of its volatile user-defined function calls, instead of making them.
 
-    Return the query and the positions of those columns, or None unless each such call is a whole column of the result.
+    The session makes the calls afterwards, outside SQLite, where they can write and wait. Return the new query and the
+    positions of those columns, or None unless each such call is a whole column of the result.
     """
     body = query.body
     if not isinstance(body, BoundSelect) or body.distinct or body.distinct_on:

@@ -23,7 +23,10 @@ def is_outdated(plan: Plan, before: Catalog, newest: Catalog, *, was_current: bo
 
 
 def is_affected(needs: Iterable[Need], before: Catalog, newest: Catalog) -> bool:
-    """Return whether DDL between two catalogs affects the objects that a statement uses, given its privileges."""
+    """Return whether DDL committed between two catalog versions affects an object that a statement uses.
+
+    The objects are taken from `needs`, the privileges that the statement requires.
+    """
     changed = [oid for oid in before.objects.keys() | newest.objects.keys() if _differs(oid, before, newest)]
     if not changed:
         return False
@@ -45,7 +48,7 @@ def _differs(oid: int, before: Catalog, newest: Catalog) -> bool:
 
 
 def _with_references(relations: set[int], *catalogs: Catalog) -> set[int]:
-    """Return these relations, the tables that their foreign key cascades can reach, and all that those reference."""
+    """Return these relations plus the tables that a write to them may cascade to or read for foreign key checks."""
     tables = [found for catalog in catalogs for _, found in catalog.objects.values() if isinstance(found, Table)]
     references = {(table.oid, key.target) for table in tables for key in table.foreign_keys}
     reached = set(relations)

@@ -139,7 +139,7 @@ class Plan:
 
     @property
     def is_simple_read(self) -> bool:
-        """Whether this is a read-only query that needs no statement context, sequence values or system tables."""
+        """Whether this read-only query can run without a transaction: it uses no session state or system tables."""
         read = self.read
         return self.only_reads and read is not None and read.functions.keys() <= LIGHT and not read.system
 
@@ -186,7 +186,7 @@ class PreparedStatement:
         return self.relations_away if self.is_away else tuple({oid for oid, _, _ in self.plan.privileges})
 
     def become(self, plan: Plan, catalog: Catalog, place: PlanEnvironment) -> None:
-        """Give a local plan to a statement that was so far prepared only in the worker process for long statements."""
+        """Attach a plan so that this process can run the statement, which only another process had planned so far."""
         self.plan, self.catalog, self.place, self.is_away = plan, catalog, place, False
 
     @property

@@ -43,7 +43,7 @@ class ErrorOrderEmulation:
         return tables_of(self._query)
 
     def rows(self, connection: Connection, catalog: Catalog, inputs: Sequence[Value]) -> Iterator[Row]:
-        """Yield the query's rows. The first ones are buffered, because an error may restart the query."""
+        """Yield the query's rows, holding back the first few so that it can be rerun after an early error."""
         # Check now, not after the last row: a cursor may fetch that when the tables have changed.
         passed_over = self._passed_over(connection, catalog, inputs) if self._doubts else None
         first: list[Row] = []
@@ -81,9 +81,10 @@ class ErrorOrderEmulation:
     def _instead_of(
         self, error: SqlError, connection: Connection, catalog: Catalog, inputs: Sequence[Value], *, may_begin: bool
     ) -> Iterator[Row]:
-        """Recheck a query that failed in SQLite in PostgreSQL's evaluation order, and return its rows if that succeeds.
+        """Handle a query's error in SQLite by re-evaluating the query in the order that PostgreSQL would use.
 
-        Otherwise raise the error that PostgreSQL would hit first, or the original one if that is unknown.
+        Return its rows if that succeeds. Otherwise raise the error that PostgreSQL would hit first, or the original
+        error if that is unknown.
         """
         if error.sqlstate.startswith(OF_A_VALUE) and self._tables:
             with _unless_refused(), self._standing_still(connection) as are_small:
@@ -97,7 +98,10 @@ class ErrorOrderEmulation:
 
     @contextmanager
     def _standing_still(self, connection: Connection) -> Iterator[bool]:
-        """Hold one snapshot for a `with` block, and yield whether the query's tables are small enough to recheck."""
+        """Hold one snapshot during a `with` block that works out which error PostgreSQL would raise for the query.
+
+        Yield whether the query's tables are small enough for that check.
+        """
         are_large = " OR ".join(f"EXISTS (SELECT 1 FROM t{oid} LIMIT 1 OFFSET {ROWS_MAX})" for oid in self._tables)
         with closing(connection.execute(f"SELECT {are_large}")) as looking:
             yield not next(looking)[0]
@@ -113,7 +117,10 @@ class ErrorOrderEmulation:
 
 @contextmanager
 def _unless_refused() -> Iterator[None]:
-    """Suppress SQLite's rejection of a helper query, as for a dropped table: the client's query may still be valid."""
+    """Ignore SQLite's rejection of an internal query that works out which error PostgreSQL would raise.
+
+    The client's query may still be valid, as when a table was dropped meanwhile. Errors listed in `REFUSALS` propagate.
+    """
     try:
         yield
     except apsw.SQLError as error:
@@ -122,9 +129,10 @@ def _unless_refused() -> Iterator[None]:
 
 
 def _run(connection: Connection, written: EmittedQuery, inputs: Sequence[Value]) -> Iterator[Row]:
-    """Run a helper query without first refreshing the temporary tables that hold the transaction's uncommitted rows.
+    """Run an internal query that emulates PostgreSQL's evaluation order, directly on SQLite.
 
-    The caller has already done so. Another refresh might drop a table, which SQLite cannot do while a cursor is open.
+    This skips the usual refresh of the temporary tables for uncommitted rows, which the caller has already done.
+    Another refresh might drop a table, which SQLite cannot do while a cursor is open.
     """
     interrupts.check()  # these statements are too short to trigger SQLite's progress handler
     connection.provide(written.functions, written.system)

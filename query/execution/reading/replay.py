@@ -28,7 +28,7 @@ class MustWait(Exception):
 
 
 class Replay:
-    """Records the side-effecting calls of a session's current statement, so that a restart reuses their results."""
+    """Records a statement's advisory lock calls, so that it does not lock or unlock twice if it has to restart."""
 
     def __init__(self) -> None:
         self.position = 0
@@ -39,7 +39,7 @@ class Replay:
         self._spare: dict[Hashable, deque[bool]] = {}
 
     def restartable(self, job: Callable[P, T]) -> Callable[P, T]:
-        """Wrap a statement's work so that a rerun reuses the results of the previous run's advisory lock calls."""
+        """Wrap a statement's work so that running it again does not take or release the same advisory locks twice."""
         mark = self.position
 
         def run(*arguments: P.args, **named: P.kwargs) -> T:
@@ -65,14 +65,20 @@ class Replay:
                 again()
 
     def spare(self) -> dict[Hashable, deque[bool]]:
-        """Return the results of advisory lock calls made before a statement restart and not reused, oldest first."""
+        """Return the results of advisory lock calls that a statement made before it restarted and has not repeated.
+
+        The calls have already taken effect, so they can be reused or undone. Each call's results are oldest first.
+        """
         while len(self._made) > self.position:
             call, result = self._made.pop()
             self._spare.setdefault(call, deque()).appendleft(result)
         return self._spare
 
     def take(self, call: Hashable) -> bool | None:
-        """Consume the result that the same advisory lock call had before the statement restarted; None if it is new."""
+        """Return and remove an advisory lock call's result from before the statement restarted; None for a new call.
+
+        Reusing the result keeps the call from taking effect twice.
+        """
         if self.position >= CALLS_MAX:
             raise SqlError("54000", f"a statement cannot call advisory lock functions more than {CALLS_MAX} times")
         results = self.spare().get(call)
@@ -85,5 +91,5 @@ class Replay:
         self.position = len(self._made)
 
     def clear(self) -> None:
-        """Forget the recorded advisory lock calls, because their statement has ended."""
+        """Forget a finished statement's advisory lock calls, which were kept so that a restart would not lock twice."""
         self.position, self._made, self._spare = 0, [], {}

@@ -59,7 +59,7 @@ class NoValueLeft(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Loan:
-    """Reserved sequence values lent to the worker process, in the order in which to use them."""
+    """Values for `nextval`, in order, lent to the worker process that runs long statements."""
 
     sequence: int
     values: list[int]
@@ -98,7 +98,7 @@ class SequenceValues:
         return self._values.get(sequence) is not values
 
     def follow_all(self, newest: Catalog) -> None:
-        """Discard the cached values of sequences reset by `setval` or DDL, even if the caller's snapshot hides that."""
+        """Discard cached `nextval` values that a `setval` or DDL has invalidated, according to the newest catalog."""
         if newest.version > self._followed:
             self._followed = newest.version
             for sequence in list(self._values):
@@ -110,7 +110,10 @@ class SequenceValues:
             self._entries[sequence] = entry
 
     async def lend(self, sequence: int, catalog: Catalog, taken: int) -> Loan:
-        """Reserve sequence values for a statement in the worker process: the more it has used, the more it gets."""
+        """Lend `nextval` values to a statement that was offloaded to another process.
+
+        The batch grows with `taken`, the number of values that the statement has used so far.
+        """
         await self.fetch(sequence, catalog, taken)
         values, lent = self._values.get(sequence, deque()), []
         there = len(values)
@@ -121,7 +124,10 @@ class SequenceValues:
         return loan
 
     def take_back(self, loan: Loan, count: int) -> None:
-        """Put back the `count` sequence values that the worker process left unused, unless later ones may be in use."""
+        """Return to the cache the last `count` sequence values lent to another process, which did not use them.
+
+        They are discarded if later values may have been handed out, so that `nextval` stays in order.
+        """
         if self._lent.get(loan.sequence) is loan:
             del self._lent[loan.sequence]
             if count and len(values := self._values.setdefault(loan.sequence, deque())) == loan.behind:
@@ -188,9 +194,9 @@ class SequenceValues:
             self._add_reserved(sequence, catalog, told)
 
     async def fetch(self, sequence: int, catalog: Catalog, taken: int) -> None:
-        """Reserve a sequence's values through Raft, unless more than `taken` are cached. `catalog` must be the latest.
+        """Refill a sequence's cache through Raft, for a statement that ran out after using `taken` values.
 
-        `taken` is the number of values that the statement had drawn when it ran out.
+        Do nothing if more than that many are cached by now. `catalog` must be the latest.
         """
         async with self._fetching:
             self._follow(sequence, catalog.entry_of(sequence))

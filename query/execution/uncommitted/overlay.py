@@ -113,7 +113,11 @@ class Overlay:
     # --- visibility ---------------------------------------------------------------------------------------------
 
     def follow(self, stored: Catalog) -> None:
-        """Start a statement under this catalog, dropping empty tables for uncommitted rows that DDL has outdated."""
+        """Adopt the committed catalog at the start of a statement.
+
+        Empty SQLite tables are cached to hold future uncommitted rows. Drop those that no longer match their table's
+        definition.
+        """
         if self.shards is not None:
             self.shards.end_statement()
         if stored is not self.stored:
@@ -127,7 +131,10 @@ class Overlay:
         return None if oid in self._unused else self._shown.get(oid)
 
     def few_of(self, tables: frozenset[int]) -> Sequence[Changed] | None:
-        """Return these tables' uncommitted rows to inline in a query; None if too many, or already copied to SQLite."""
+        """Return these tables' uncommitted rows, if they are few enough to pass to a query as parameters.
+
+        Return None if there are too many, or if they were already copied to SQLite.
+        """
         if not self._count:
             return ()
         found = []
@@ -228,7 +235,7 @@ class Overlay:
             self._lay(oid)
 
     def lay_many(self) -> None:
-        """Move to SQLite large batches of uncommitted rows that were left in Python in case the commit came next."""
+        """Move uncommitted rows from Python lists to private SQLite tables, for each table that has many of them."""
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.count > UNSEEN_MAX]:
             self._lay(oid)
 
@@ -273,7 +280,7 @@ class Overlay:
                     self._view(OverlayView(shown.table, shown.base))
 
     def let_go(self, oid: int) -> bool:
-        """Drop the SQLite table and view for a table's uncommitted rows if they hold no changes; return True if so."""
+        """Stop tracking a table if the transaction has no uncommitted changes to it, and return whether it had none."""
         if oid in self._unseen or self._shown[oid].emptied or self._sqlite.execute(f"SELECT 1 FROM x{oid}").fetchone():
             return False
         self._drop(oid)
@@ -351,30 +358,33 @@ class Overlay:
 
     @property
     def has_only_rows(self) -> bool:
-        """Whether the transaction has created, altered or truncated no table, and spilled none to disk."""
+        """Whether the transaction's changes are just rows in memory: no table DDL, TRUNCATE or spill to disk."""
         if any(map(self._tables.is_spilled, self._shown)):
             return False
         return not self._altered and all(each.table == each.base and not each.emptied for each in self._shown.values())
 
     @property
     def extent(self) -> Extent:
-        """The transaction's write and row counters and written columns, for another process that continues it."""
+        """A summary of how much the transaction has written, and to which columns, for a process that continues it."""
         touched = tuple((oid, None if columns is None else tuple(columns)) for oid, columns in self._touched.items())
         return Extent(self._versions, self._new, self._count, touched)
 
     def reach(self, extent: Extent) -> None:
-        """Adopt the write counters and written columns from another process that has run part of this transaction."""
+        """Resume numbering the transaction's writes and new rows where another process that ran it left off.
+
+        Also adopt that process's record of which columns were written.
+        """
         self._versions, self._new, self._count = extent.version, extent.new, extent.count
         self._touched = {oid: None if columns is None else frozenset(columns) for oid, columns in extent.touched}
 
     def note_written(self, table: int) -> None:
-        """Mark a table as written by this transaction, for a statement that was offloaded to the worker process."""
+        """Record that the transaction has written to a table, in a statement that was offloaded to another process."""
         self._touched.setdefault(table, frozenset())
 
     def rows_behind(self, version: int) -> Iterable[MovedRow]:
-        """Return the uncommitted row versions after write number `version`, even superseded ones, in order per table.
+        """Return the rows that the transaction wrote after its first `version` writes, to send to another process.
 
-        Rows on disk are read lazily.
+        They are in write order per table, and include versions that it later overwrote. Rows on disk are read lazily.
         """
         for oid in [oid for oid, unseen in self._unseen.items() if unseen.is_shown_in_part]:
             self._lay(oid)

@@ -76,7 +76,10 @@ class OverlayTables:
         self._writes.run(f"DROP TABLE IF EXISTS main.x{oid}")
 
     def write(self, table: Table, version: int, rows: Sequence[ChangedRow], *, may_replace: bool) -> None:
-        """Store the uncommitted rows of write number `version`; with `may_replace`, supersede their old versions."""
+        """Store the rows of one uncommitted write, tagged with its sequence number `version` so that it can be undone.
+
+        With `may_replace`, mark earlier versions of the same rows as superseded.
+        """
         live = [column.number for column in table.columns if not column.dropped]
         columns = ", ".join(["_id", "_stamp", "_made", "_gone", *(f"c{number}" for number in live)])
         nothing = (None,) * len(live)
@@ -99,7 +102,7 @@ class OverlayTables:
             self._spilled.database.reserve()
 
     def lowest_number(self, oid: int) -> int:
-        """Return the lowest id among a table's uncommitted rows, at most 0. Lower ids belong to newer inserts."""
+        """Return the id of the newest uncommitted insert stored for a table, or 0. Such ids count down from -1."""
         return min(self._sqlite.execute(f"SELECT min(_id) FROM x{oid}").get or 0, 0)
 
     def undo(self, oid: int, version: int) -> None:
@@ -122,5 +125,8 @@ class OverlayTables:
         self._spilled.move_if_large(tables)
 
     def release(self, kept: Iterable[int]) -> Sequence[int]:
-        """Delete the file of uncommitted rows, unless a temporary table (`kept`) is in it; return the deleted oids."""
+        """Delete the file that uncommitted rows spilled to, and return the oids of the tables that it held.
+
+        The file stays if it holds one of the session's temporary tables (`kept`).
+        """
         return () if self._spilled is None else self._spilled.release(kept)

@@ -151,7 +151,7 @@ class Cascades:
                         yield RemovedKey(referred, was, now, action, referring)
 
     def _prefetch(self, wave: ChangeBatch, referred: IncomingForeignKey) -> None:
-        """Prefetch from the shards the rows that a cascade looks up: those that reference or now have an old key."""
+        """Fetch from the shards, in bulk, the child and parent rows that a foreign key cascade is about to look up."""
         key = referred.key
         if isinstance(wave.table, ShardedTable) or isinstance(referred.table, ShardedTable):
             rows = moved(wave.table, key.target_columns, [wave.rows[number] for number in wave.before], wave.before)
@@ -181,7 +181,10 @@ class Cascades:
             latest[row.number] = wave.rows[row.number] = row
 
     def _updated(self, written: EmittedChange, left: RemovedKey, number: int, stamp: int) -> list[ChangedRow]:
-        """Compute a foreign key action's update of one row, keeping the row version first read to detect conflicts."""
+        """Compute one referencing row's new values for CASCADE, SET NULL or SET DEFAULT.
+
+        The result keeps `stamp`, the row's version when it was first read, so that a concurrent change is detected.
+        """
         self._moves.note(left, number)
         new = action_inputs(self._catalog, left)
         found = self._changing.find(written, left.referred.table, (number, *new), lambda row: None)

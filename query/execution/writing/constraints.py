@@ -73,7 +73,7 @@ def _references_to(catalog: Catalog, oid: int) -> Sequence[IncomingForeignKey]:
 
 
 def is_plain(written: EmittedChange, table: Table, catalog: Catalog) -> bool:
-    """Return whether the checks at commit time suffice to enforce all unique and foreign keys for this write."""
+    """Return whether a write is plain, meaning that its unique and foreign key checks can all wait until commit."""
     if written.conflict is not None:
         return False
     if written.kind == "insert":
@@ -97,7 +97,7 @@ def scope_of(written: EmittedChange, table: Table, catalog: Catalog) -> Scope:
 
 
 def parents_of(written: EmittedChange, table: Table) -> Scope:
-    """Return the lock ids (negated oids) of the tables to which a write may add foreign key references."""
+    """Return the parent tables whose rows a write may newly reference by foreign key, as lock ids (negated oids)."""
     keys = (key for key in table.foreign_keys if written.kind == "insert" or written.changed.intersection(key.columns))
     return tuple(as_parent(key.target) for key in keys)
 
@@ -146,15 +146,15 @@ class ConstraintChecker:
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(hash(tuple(map(_as_number, values))))
 
     def note_row(self, strength: int, table: Table, row: int) -> None:
-        """Record a lock to take on a committed row that the statement depends on but does not change."""
+        """Record that the statement must lock a committed row that it relies on but does not change."""
         if row > 0:
             self.keys.setdefault(strength, {}).setdefault(table.oid, set()).add(row)
 
     def note_removal(self, table: Table, row: int) -> None:
-        """Record a dummy key lock, because deleting or updating this row may free a unique key value.
+        """Make concurrent inserts wait for this DELETE or UPDATE if they need a unique key value that it may free.
 
-        While any key value is locked, inserts look for conflicting rows and wait, instead of leaving the check to their
-        commit. The row id serves as a value that no other transaction requests.
+        Inserts look for conflicting rows before their commit only while some key value is locked. So this records a
+        dummy key lock, using the row id as a value that no other transaction requests.
         """
         if key := next(iter(unique_keys(table, self._catalog)), 0):
             self.keys.setdefault(UPDATE, {}).setdefault(key, set()).add(row)
@@ -261,7 +261,7 @@ class ConstraintChecker:
         return {number: values for number, values in found if values is not None}
 
     def note_left(self, key: ForeignKey, was: Row) -> None:
-        """Record a lock to take on a removed key value, which other transactions might reference."""
+        """Add a deleted or changed key value to the statement's locks, because other transactions may reference it."""
         target = self._catalog.table(key.target)
         self._note(_referred_key(target, key), case_folded(named(target, key.target_columns), was))
 
@@ -359,7 +359,7 @@ class ConstraintChecker:
                 noted.setdefault(each, self._overlay.version)
 
     def check_put_off(self) -> None:
-        """Run the recorded checks of constraints that are no longer deferred, skipping dropped rows and constraints.
+        """Run the postponed checks of deferred constraints that are now due, skipping dropped rows and constraints.
 
         Raises:
             SqlError: 23503, 23505.
@@ -392,9 +392,9 @@ class ConstraintChecker:
 
 
 def _referred_key(target: Table, reference: ForeignKey) -> int:
-    """Return the oid under which referenced values are locked: that of the target's unique constraint.
+    """Return the oid that identifies locks on a foreign key's referenced values: the parent's unique constraint.
 
-    If the target is only an index, use the foreign key's oid, because the table's oid is used for row locks.
+    If the parent has only a unique index, use the foreign key's oid, because the table's oid identifies row locks.
     """
     return next((key.oid for key in target.keys if key.columns == reference.target_columns), reference.oid)
 

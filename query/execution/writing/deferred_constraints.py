@@ -66,7 +66,10 @@ class DeferredConstraints:
         self.put_off, self.referring = msgpack.unpackb(packed, use_list=False, strict_map_key=False)
 
     def as_race(self, refusal: SqlError) -> SqlError:
-        """Turn a commit's unique violation into 40001 if ON CONFLICT checked that key: a retry would see the row."""
+        """Turn a unique violation at commit into a retryable 40001 error if an upsert lost a race for the key.
+
+        ON CONFLICT had found the key free, and a retry would see the conflicting row. Other errors are unchanged.
+        """
         if refusal.sqlstate == "23505" and any(refusal.what.endswith(f'constraint "{n}"') for n in self.found_free):
             return SqlError("40001", "could not serialize access due to concurrent update")
         return refusal

@@ -36,12 +36,15 @@ class DeferredReferences:
         ]
 
     def last_entries(self) -> object:
-        """Return a token that changes whenever this node applies a write to one of the referenced tables."""
+        """Return the Raft index of the last write to each deferred foreign key's parent table, to detect new writes."""
         text = "SELECT entry FROM changed WHERE oid = ?"
         return [self._tools.short_reads.numbers(text, (key.target,)) for _, key in self._keys]
 
     def refuse_redefined(self) -> None:
-        """Raise 40001 if concurrent DDL altered a table of a deferred foreign key: a row not found may exist."""
+        """Raise 40001 if concurrent DDL altered the child or parent table of a deferred foreign key.
+
+        The lookup may then have missed a parent row that exists, so reporting a violation would be wrong.
+        """
         stored, newest = self._transaction.stored, self._tools.short_reads.newest_catalog()
         tables = (oid for table, key in self._keys for oid in (table.oid, key.target))
         if any(newest.entry_of(oid) != stored.entry_of(oid) for oid in tables):
@@ -104,7 +107,7 @@ class DeferredReferences:
                 yield values
 
     def _is_stored(self, table: Table, row: int, columns: tuple[int, ...], values: Row) -> bool:
-        """Return whether the row has these values without the transaction's changes."""
+        """Return whether the committed version of a row already has these values in these columns."""
         connection, match = self._tools.connection, matching(named(table, columns))
         text = f"SELECT {match} FROM {connection.committed(table.oid)} WHERE _id = ?{len(values) + 1}"
         with suppress(apsw.SQLError):  # the transaction has added the column

@@ -51,7 +51,7 @@ class Changed:
 
 
 def changed(written: EmittedChange, table: Table, outcome: Outcome, catalog: Catalog) -> Changed:
-    """Bundle a statement's changed rows with the row ids and strength of the locks needed. Slow for many rows."""
+    """Bundle a statement's changed rows with the row locks that they need. This is slow for many rows."""
     numbers = {row.number for row in outcome.rows if row.number > 0}
     return Changed(written, table, outcome, numbers, strength_of(written, table, catalog))
 
@@ -90,11 +90,11 @@ class WriteExecutor:
         return self.rules.keys
 
     def check_put_off(self) -> None:
-        """Run the recorded checks of constraints that are no longer deferred."""
+        """Run the postponed checks of deferred constraints that are now due."""
         self.rules.check_put_off()
 
     def check_upserted(self, changes: Sequence[Changed]) -> None:
-        """Raise 23505 if by now another row has the key of one that was written with ON CONFLICT."""
+        """Recheck the unique keys of upserted rows, and raise 23505 if another row has taken one meanwhile."""
         for each in changes:
             if each.written.conflict is not None:
                 self.rules.check_unique(each.table, each.outcome.rows, None)
@@ -153,7 +153,10 @@ class WriteExecutor:
                 prefetch(self._connection, table, columns, values_in(table, columns, rows))
 
     def _find(self, written: EmittedChange, inputs: Sequence[Value]) -> tuple[Changed, dict[int, Row] | None]:
-        """Compute a statement's changes. Also return the old values if ON CONFLICT has already written the rows."""
+        """Compute the rows that an INSERT, UPDATE or DELETE changes.
+
+        An upsert writes its rows as it goes, so their old values are returned too, for the foreign key checks.
+        """
         table = self._catalog.table(written.table)
         before: dict[int, Row] = {}
 
@@ -195,7 +198,7 @@ class WriteExecutor:
         return changes
 
     def _for_locking(self, change: Changed, before: dict[int, Row]) -> Changed:
-        """Weaken a change's row locks if its keys kept their values, as when an ORM sets every column."""
+        """Downgrade row locks to FOR NO KEY UPDATE if no key value changed, as when an ORM sets all columns."""
         if change.strength != REMOVAL or not change.numbers:
             return change
         if before:

@@ -10,7 +10,7 @@ from query.execution.uncommitted.overlay import Overlay
 
 
 def index_referenced(overlay: Overlay, catalog: Catalog, tables: Iterable[int], name: str) -> None:
-    """Index the target of the foreign key with this name. Otherwise each referencing row scans all new target rows."""
+    """Index the uncommitted rows of the named foreign key's parent table, so that validation need not scan them."""
     for table in map(catalog.find, tables):
         for key in table.foreign_keys if isinstance(table, Table) else ():
             if key.name == name:

@@ -1,1 +1,1 @@
-"""Route a prepared statement to the fast path, the general path or the worker, and retry it."""
+"""Choose how a prepared statement runs (fast path, normal path or a separate process), and retry it on conflicts."""

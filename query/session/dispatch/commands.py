@@ -54,9 +54,10 @@ def host_of(state: SessionState) -> RoutineHost:
 
 
 def needs_rows(statement: Statement | None) -> bool:
-    """Return whether a utility command must first fetch the transaction's uncommitted rows from the worker process.
+    """Return whether a utility command needs the transaction's uncommitted rows in this process.
 
-    Commands such as EXPLAIN leave that to the statement that they wrap.
+    They may be in the worker process for long statements. Commands such as EXPLAIN return False, because the statement
+    that they wrap fetches the rows itself.
     """
     if isinstance(statement, commands.Execute):
         return statement.into is not None
@@ -147,7 +148,10 @@ def columns_of(state: SessionState, statement: Statement | None) -> tuple[Result
 
 
 def within(statement: Statement | None) -> str:
-    """Return the text of the statement inside DECLARE or EXPLAIN, whose parameters the command shares, or ""."""
+    """Return the SQL of the statement wrapped by DECLARE or EXPLAIN, or "" for other commands.
+
+    The command takes the same parameters as that statement.
+    """
     match statement:
         case commands.Declare():
             return written(statement.query)

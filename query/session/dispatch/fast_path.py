@@ -37,7 +37,10 @@ logger = logging.getLogger(__name__)
 
 
 def note_short(state: SessionState, prepared: PreparedStatement, plan: Plan, stored: Catalog) -> None:
-    """Enable the fast path for a query that qualifies, after it has run once and so passed its privilege checks."""
+    """Mark a prepared query to run directly on the event loop from now on, if it is simple and quick enough.
+
+    The query must have run once, so that it has passed its privilege checks.
+    """
     is_simple = plan.is_simple_read and not is_involved(plan, stored)
     is_short = is_simple and plan.read is not None and state.shared.short_reads.is_short(plan.read)
     prepared.short = _short_read(state, plan.read, stored) if is_short and plan.read else None

@@ -1,4 +1,7 @@
-"""Offload a session's long statements to the worker process (docs/design/sql.md)."""
+"""Run a session's long statements in a separate worker process, so that they do not delay other sessions.
+
+See docs/design/sql.md.
+"""
 
 from __future__ import annotations
 
@@ -37,9 +40,9 @@ statements are faster in the SQL process.
 
 
 def _has_nothing(state: SessionState) -> bool:
-    """Return whether a session may offload long statements to the worker process.
+    """Return whether nothing prevents a session from offloading long statements to a separate worker process.
 
-    There must be a worker, and the session must have no private state, such as temporary tables, that the worker lacks.
+    That process must be available, and the session must have no private state, such as temporary tables.
     """
     has_own = state.tools.temporary or state.random.is_set or state.is_nested or state.advisory
     return state.shared.worker is not None and not has_own
@@ -86,7 +89,10 @@ def may_go(state: SessionState, prepared: PreparedStatement, *, is_alone: bool) 
 async def execute_text(
     state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value], *, is_alone: bool
 ) -> Execution | None:
-    """Execute a very long statement in the worker process, which prepared it; or plan it locally and return None."""
+    """Execute a statement whose SQL text is so long that a separate worker process prepared it.
+
+    If it cannot run in that process, plan it here and return None, so that the caller runs it.
+    """
     if not is_alone:
         state.own_transaction().has_begun = True
         state.own_transaction().holder.note(prepared.plan)
@@ -103,7 +109,7 @@ async def execute_text(
 
 
 def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = False) -> Asker:
-    """Return the session's user, database and parameters, to send with a statement offloaded to the worker process."""
+    """Describe the requesting session (user, database, settings) for the process that runs its offloaded statement."""
     texts = (state.parameters.at_start, state.parameters.session, state.parameters.local)
     at_start, session, local = (tuple(each.items()) for each in texts)
     began_us = 0 if state.transaction is None else state.began_us
@@ -114,9 +120,9 @@ def _as_asker(state: SessionState, held: HeldRows | None, *, has_looked: bool = 
 
 
 def _is_for_the_worker(state: SessionState, text: str) -> bool:
-    """Return whether to prepare a long SQL text in the worker process, because it will probably also run there.
+    """Return whether a long SQL text should be prepared in the worker process that runs long statements.
 
-    A statement that is prepared there but runs locally is planned twice.
+    It should if it will probably run there too; otherwise it would be planned twice.
     """
     beginning = text[:100].lstrip().lower()
     return beginning.startswith(QUERIES) and (state.transaction is None or _may_go_within(state, only_reads=True))
@@ -224,9 +230,9 @@ async def _begin_within(state: SessionState, prepared: PreparedStatement) -> Sta
 
 
 async def mind_catalog(state: SessionState) -> None:
-    """Fetch a transaction's uncommitted rows from the worker process if concurrent DDL altered a table that it wrote.
+    """Check for concurrent DDL on the tables that a transaction wrote in the worker process for long statements.
 
-    Loading the rows raises 40001 if they conflict with the DDL.
+    If there was any, fetch the uncommitted rows back, which raises 40001 if they conflict with the DDL.
     """
     newest, known = state.stored_catalog(), state.own_transaction().stored
     if any(newest.entry_of(oid) != known.entry_of(oid) for oid, _ in state.tools.overlay.extent.touched):
@@ -234,9 +240,9 @@ async def mind_catalog(state: SessionState) -> None:
 
 
 async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: Sequence[Value]) -> Execution | None:
-    """Choose where a statement runs while the worker process for long statements stores the uncommitted rows.
+    """Route a statement of a transaction whose uncommitted rows are held by the worker process for long statements.
 
-    Return the worker's result, or None to run it locally; any rows that it needs have then been fetched.
+    Either run it there and return the result, or fetch any rows that it needs and return None to run it locally.
 
     Raises:
         StalePlan: The catalog has changed since the statement was planned.
@@ -257,9 +263,9 @@ async def beside_held(state: SessionState, prepared: PreparedStatement, inputs: 
 
 
 async def fetch_held(state: SessionState) -> None:
-    """Move a transaction's uncommitted rows back from the worker process, so that a statement can run locally.
+    """Fetch a transaction's uncommitted rows from the worker process for long statements, to continue it locally.
 
-    If this fails (see `HeldRows.fetch`), the worker keeps the rows.
+    If this fails (see `HeldRows.fetch`), that process keeps the rows.
     """
     assert state.held is not None, "there is something"
     if state.held.is_ahead:

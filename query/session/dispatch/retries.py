@@ -1,4 +1,4 @@
-"""Repeats a statement that has met a newer catalog or a serialization failure."""
+"""Retries a statement after concurrent DDL or a serialization failure."""
 
 from __future__ import annotations
 

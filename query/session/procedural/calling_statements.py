@@ -47,7 +47,10 @@ class NeedsSession(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ForbiddenReads:
-    """Tables and columns that a function must not read, because it would see different data than in PostgreSQL."""
+    """Tables and columns that a user-defined function may not read, because its calling statement changes them.
+
+    The function would see different data than in PostgreSQL, so such a read is rejected as unsupported.
+    """
 
     tables: frozenset[int]
     columns: frozenset[int] | None  # None: any
@@ -91,13 +94,16 @@ class CallingStatement:
         return self._plan.read is not None and " FROM " not in self._plan.read.text
 
     def restart(self) -> None:
-        """Reset the statement's function call tracking and discard its notices, before the statement runs again."""
+        """Prepare to rerun the statement: rewind the log that replays its function calls, and drop its NOTICEs."""
         self.journal.restart()
         self._called.clear()
         del self._state.notices[self._notices :]
 
     def hidden_from(self, shape: Value) -> ForbiddenReads | None:
-        """Record a user-defined function call; return the tables where it would see other data than in PostgreSQL."""
+        """Record a call of a user-defined function, and return the tables that it may not read, or None.
+
+        The calling statement changes those tables, and the function would see different rows than in PostgreSQL.
+        """
         if not decode_shape(shape).is_volatile:
             what = "calling a STABLE function on a table that another function in the statement has changed"
             return ForbiddenReads(self._written, None, what) if self._written else None

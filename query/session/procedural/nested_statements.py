@@ -1,4 +1,4 @@
-"""Executes DO, the statements that call functions, and the statements that procedural code runs in the session."""
+"""Executes DO blocks, statements that call user-defined functions, and the SQL inside functions and triggers."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ NEED_THE_SESSION = OF_THE_SESSION - {"pg_currval_oid", "pg_lastval", "pg_pgcrypt
 
 
 def can_run_inline(plan: Plan) -> bool:
-    """Return whether a statement only reads, and neither waits nor changes the session."""
+    """Return whether a user-defined function's statement can run inside a SQLite callback.
+
+    It must only read, and neither wait nor change the session.
+    """
     if plan.read is None or not plan.only_reads:
         return False
     return not any(name in NEED_THE_SESSION for name in plan.read.functions)
@@ -67,7 +70,7 @@ def _verb(text: str) -> str:
 
 
 async def execute(host: RoutineHost, text: str, planning: Planning, limit: int | None) -> Result:
-    """Execute a statement of procedural code as the next statement of the transaction."""
+    """Execute one SQL statement of a function, trigger or DO block in the session's current transaction."""
     state = host.state
     if state.held is not None:
         await offload.fetch_held(state)
@@ -121,7 +124,10 @@ async def _calling(host: RoutineHost, text: str, planning: Planning, limit: int 
 
 
 async def _once(host: RoutineHost, text: str, limit: int | None, plan: Plan, inputs: Sequence[Value]) -> Result:
-    """Execute, once, a statement that calls or is part of a function. Raises `StalePlan` after concurrent DDL."""
+    """Make one attempt at a statement that calls a user-defined function or is in the body of one.
+
+    Raises `StalePlan` after concurrent DDL.
+    """
     state = host.state
     if plan.read is not None and _is_expression(plan):
         rows = await state.tools.runner.run(partial(host.read, plan.read, inputs, limit))

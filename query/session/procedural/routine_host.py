@@ -172,7 +172,10 @@ class RoutineHost:
 
     @contextmanager
     def _nested(self) -> Iterator[None]:
-        """Save and restore the calling statement's state around a function's SQL, run as if in a transaction block."""
+        """Set up the session to run a function's own SQL, and restore the calling statement's state afterwards.
+
+        That SQL runs as if inside a transaction block.
+        """
         state, transaction = self.state, self.state.own_transaction()
         with self.statement(), state.connection.other_moment(partial(state.moment, state.statement_us)):
             before = self.current, state.standing, state.is_nested, transaction.taken, transaction.returned
@@ -252,7 +255,7 @@ class RoutineHost:
         return found
 
     def read(self, query: EmittedQuery, inputs: Sequence[Value], limit: int | None) -> list[Row]:
-        """Return the rows of a query, on the calling thread."""
+        """Run a query for a function, trigger or DO block on the current thread, and return its rows."""
         state = self.state
         with state.connection.other_moment(partial(state.moment, state.statement_us)):
             cursor = state.connection.run(query, inputs)
@@ -277,7 +280,7 @@ class RoutineHost:
     # --- calls from a running statement -----------------------------------------------------------------------
 
     def restart(self) -> None:
-        """Reset the tracking of function calls and notices, because the statement that made them restarts."""
+        """Prepare to rerun the current statement: rewind the log that replays its function calls, and drop NOTICEs."""
         if self.current is not None:
             self.current.restart()
 
@@ -290,13 +293,13 @@ class RoutineHost:
             self.current = before
 
     def call_volatile(self, name: str, call: Callable[..., Value], arguments: Sequence[Value]) -> Value:
-        """Call a volatile built-in function."""
+        """Call a volatile built-in function, recording the result so that a restarted statement gets the same one."""
         if self.current is None or self._inline_depth:
             return call(*arguments)
         return self.current.journal.through(name, arguments, partial(call, *arguments), is_volatile=True)
 
     def call(self, shape: Value, *arguments: Value) -> Returned:
-        """Call a user-defined function for SQLite."""
+        """Run a user-defined function that a running SQLite statement calls."""
         if self._inline_depth:
             if self._inline_depth >= INLINE_DEPTH_MAX and self.current is not None:
                 raise NeedsSession
@@ -357,7 +360,7 @@ class RoutineHost:
 
 
 def _complete(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that never waits."""
+    """Run a coroutine to completion without an event loop, and return its result. It must never suspend."""
     try:
         coroutine.send(None)
     except StopIteration as stop:
@@ -368,7 +371,7 @@ def _complete(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 async def _on_new_stack(run: Callable[[], Awaitable[T]]) -> T:
-    """Run in a task of its own, so that deep recursion stays within Python's limit."""
+    """Await `run` in a new task with a fresh stack, so that recursive SQL functions avoid Python's recursion limit."""
     outcomes: list[Outcome[T]] = []
 
     async def capture() -> None:

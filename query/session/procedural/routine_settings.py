@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def note_settings(state: SessionState) -> None:
-    """Save the session's parameters outside a transaction block, so that they are restored if the statement fails."""
+    """Save the session's settings during an autocommit statement, so that they can be restored if it fails."""
     if state.standing is TransactionStatus.IDLE and state.before_alone is None:
         state.before_alone = state.parameters
 

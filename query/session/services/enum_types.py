@@ -80,13 +80,13 @@ def with_labels(detail: str, settings: Settings) -> str:
 
 
 def _newest_catalog(state: SessionState) -> Catalog:
-    """Return the newest committed catalog that this process knows; the session's connection may have a snapshot."""
+    """Return the newest committed catalog that this process knows, even if the session's snapshot is older."""
     stored = state.stored_catalog()
     return state.shared.catalogs.newest or stored
 
 
 def _catalog_of(state: SessionState) -> Catalog:
-    """Return the catalog that the session sees, without checking for a newer one: each statement has done so."""
+    """Return the catalog that the session sees. It is not refreshed here, because every statement does that."""
     if state.transaction is not None:
         return state.transaction.catalog
     return state.tools.temporary.over(state.known_catalog())

@@ -114,7 +114,7 @@ async def lock(state: SessionState, statement: commands.Lock) -> Execution:
 
 
 def _as_violated(step: Verify, key: Key) -> Verify:
-    """Make a deferred key's validation step report a duplicate key, instead of a failed index build."""
+    """Adapt the check for building a unique index to a deferred constraint, so that it reports "duplicate key"."""
     what = f'duplicate key value violates unique constraint "{key.name}"'
     refusal = SqlError("23505", what, fields=step.refusal.fields)
     return replace(step, refusal=refusal, wrong="already exists.")

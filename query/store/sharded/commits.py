@@ -112,7 +112,7 @@ class ShardedChanges:
                 yield
 
     def _table_of(self, images: RowImages, objects: Sequence[ObjectChange]) -> ShardedTable | None:
-        """Return the definition of the sharded table whose rows a commit carries copies of; None if unsharded."""
+        """Return the sharded table that these row copies in a commit belong to, or None if it is not sharded."""
         found = self._tables.catalog.find(images.table)
         entry, stored = found or (0, None)
         computed_with = stored
@@ -226,7 +226,7 @@ class ShardedChanges:
         self._check_room()
 
     def _check_constraints(self, read: set[int]) -> None:
-        """Refuse a new unique or foreign key on sharded rows if they changed after the SQL session validated it."""
+        """Refuse a new unique or foreign key on a sharded table if rows changed after the session validated the key."""
         for table, verified in _new_constraints(self._changes):
             self._state.run("UPDATE shard_tables SET constrained = ? WHERE oid = ?", (self._index, table))
             if not any(map(self.is_partial, verified)):

@@ -64,9 +64,9 @@ def select(state: SqliteState, statement: str, bindings: Sequence[Any] = ()) -> 
 
 
 class Marks:
-    """One Raft entry's updates to the marks, which record the row changes that shard nodes must copy.
+    """Queues and dequeues, for one Raft entry, the row changes that the nodes storing a table's shards must copy.
 
-    `save` writes the size totals. No state is kept between entries.
+    A queued change is called a mark. `save` writes the queue's total size. No state is kept between entries.
     """
 
     def __init__(self, state: SqliteState, index: int) -> None:

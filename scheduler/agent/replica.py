@@ -264,7 +264,7 @@ class Replica:
         """One run: source and build if they are missing, a fresh port, a record on disk, and then the process."""
         plan, around, folder = self.plan, self._around, self._folder
         prepared = await prepare(plan, around, folder, on_stage=lambda stage: self._tell(ReplicaHealth.STARTING, stage))
-        if (plan.install or plan.build) and not self._is_built:
+        if plan.has_build and not self._is_built:
             self._is_built = True
             await self._note(BUILD_DONE)
         self._tell(ReplicaHealth.STARTING, "starting")

@@ -50,6 +50,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         domains=manifest.domains,
         fails_fast=manifest.fails_fast,
         stop=manifest.stop,
+        packages=manifest.packages,
     )
 
 

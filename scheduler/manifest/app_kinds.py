@@ -64,7 +64,12 @@ def read_kind(top: Section, runtime: str) -> AppKind:
     if kind is AppKind.WORKER:
         if runtime == STATIC:
             raise mistake(top.node_of("kind"), "a static site cannot be a worker", hint="remove `kind: worker`")
-        _refuse(top, ("domains", "health"), "does not apply to a worker, which has no port", "use `kind: web`")
+        _refuse(
+            top,
+            ("domains", "health", "sticky", "http"),
+            "does not apply to a worker, which has no port",
+            "use `kind: web`",
+        )
     return kind
 
 

@@ -34,6 +34,12 @@ S3_LEVEL = 19
 STOP_LEVEL = 22
 """The feature level that adds `stop`."""
 
+PACKAGES_LEVEL = 23
+"""The feature level that adds `packages`, `versions`, uv, `generated_secrets`, `sticky` and `http`."""
+
+LANGUAGES = ("python", "nodejs", "go")
+"""The keys of `versions`, which are also the names of these runtimes at conda-forge."""
+
 STOP_GRACE_S, GRACE_S_MAX = 10.0, 600.0
 EXCLUSIVE_GRACE_S = 3.0
 """The longest grace period of an exclusive replica, which must be dead before the leader places its successor."""
@@ -129,6 +135,27 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
+class Packages:
+    """The runtimes and tools that an app asks for, each as a name and a version range."""
+
+    listed: Pairs = ()  # `packages`: always from conda-forge
+    versions: Pairs = ()  # `versions`: from conda-forge only where the node's own runtime does not fit
+    lock_id: str = ""  # releases with the same id share their locks; a deploy sets it
+
+    def __bool__(self) -> bool:
+        return bool(self.listed or self.versions)
+
+
+@dataclass(frozen=True, slots=True)
+class Http:
+    """How the ingress treats an app's requests. A limit of 0 stands for the node's own."""
+
+    sticky: bool = False
+    timeout_s: float = 0.0
+    body_bytes_max: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class CronJob:
     name: str
     schedule: str  # five fields, UTC
@@ -171,8 +198,19 @@ def add_stop(fields: list[Any]) -> list[Any]:
     return [*fields, ["SIGTERM", 10.0]]
 
 
+def add_packages(fields: list[Any]) -> list[Any]:
+    """Upgrade the stored fields of a replica's plan from before `packages`."""
+    return [*fields, [[], [], ""]]
+
+
+def _add_level_23(fields: list[Any]) -> list[Any]:
+    return [*add_packages(fields), [False, 0.0, 0], []]
+
+
 @MANIFEST.message(
-    "app.manifest", version=5, upgrades={1: _add_app_kinds, 2: _add_public_and_hosted, 3: _add_autoscale, 4: add_stop}
+    "app.manifest",
+    version=6,
+    upgrades={1: _add_app_kinds, 2: _add_public_and_hosted, 3: _add_autoscale, 4: add_stop, 5: _add_level_23},
 )
 @dataclass(frozen=True, slots=True)
 class Manifest:
@@ -180,7 +218,7 @@ class Manifest:
     command: str  # for `sh -c`; $PORT is set; "" for a static site
     source: str = "."  # relative to the manifest; matters only to whoever packs it
     runtime: str = "process"
-    install: str = ""  # path of a requirements file, pyproject.toml or package.json in the source
+    install: str = ""  # path of a requirements file, pyproject.toml, uv.lock or package.json in the source
     env: Pairs = ()
     secrets: tuple[str, ...] = ()
     replicas: int = 1
@@ -205,6 +243,18 @@ class Manifest:
     hosted: bool = False  # `untrusted: hosted`: may run on hosted nodes, with its secrets; `untrusted` is then False
     autoscale: Autoscaling | None = None
     stop: Stop = Stop()
+    packages: Packages = Packages()
+    http: Http = Http()
+    generated_secrets: tuple[str, ...] = ()  # the app's own secrets that a deploy fills with random values
+
+    @property
+    def has_build(self) -> bool:
+        """Whether a node has more to do for a new release than to unpack its source."""
+        return bool(self.install or self.build or self.packages)
+
+    @property
+    def uses_uv(self) -> bool:
+        return self.install.rpartition("/")[2] == "uv.lock"
 
     @property
     def scales_to_zero(self) -> bool:
@@ -265,6 +315,15 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    recent = {
+        "packages": manifest.packages.listed,
+        "versions": manifest.packages.versions,
+        f"install: {manifest.install}": manifest.uses_uv,
+        "sticky": manifest.http.sticky,
+        "http": manifest.http != Http(),
+        "generated_secrets": manifest.generated_secrets,
+    }
+    _require_level(recent, level, PACKAGES_LEVEL)
     _require_level({"stop": manifest.stop != Stop()}, level, STOP_LEVEL)
     _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from mesh.errors import ManifestError
 from scheduler.manifest.app_kinds import command_of, inner_path, optional_command, read_cron, read_domains, read_kind
 from scheduler.manifest.autoscale import read_autoscale
+from scheduler.manifest.http_settings import read_http
 from scheduler.manifest.manifest import (
     BUCKET_NAME_RULE,
     BUCKET_VARIABLES,
@@ -38,6 +39,7 @@ from scheduler.manifest.manifest_fields import (
     pairs_of,
     text_of,
 )
+from scheduler.manifest.packages import read_packages
 from scheduler.manifest.stop import read_stop
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, describe, mistake, read_tree
 
@@ -54,7 +56,8 @@ RUNTIMES_LATER = ("docker", "podman", "nomad", "kubernetes")
 KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
-    "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop",
+    "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop", "packages", "versions", "sticky",
+    "http", "generated_secrets",
 )  # fmt: skip
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -113,10 +116,18 @@ def parse(text: str) -> Manifest:
         public=top.flag("public", False),
         hosted=hosted,
         stop=read_stop(top, runtime, exclusive),
+        packages=read_packages(top),
+        http=read_http(top),
+        generated_secrets=_generated_secrets(top, env),
     )
-    if manifest.untrusted and manifest.secrets:
+    return _completed(top, manifest)
+
+
+def _completed(top: Section, manifest: Manifest) -> Manifest:
+    """Check the keys against each other, and read those that depend on the rest."""
+    if manifest.untrusted and (manifest.secrets or manifest.generated_secrets):
         raise mistake(
-            top.node_of("secrets" if top.has("secrets") else "database"),
+            top.node_of(next(filter(top.has, ("secrets", "generated_secrets", "database")))),
             "an app that can run on untrusted nodes cannot use secrets or a database",
             hint="remove `untrusted: true`, or use `untrusted: hosted` if your hosting provider may read them",
         )
@@ -217,18 +228,26 @@ def _env(top: Section) -> Pairs:
     return tuple(sorted(found))
 
 
-def _secrets(top: Section, env: Pairs) -> tuple[str, ...]:
-    if not top.has("secrets"):
+def _generated_secrets(top: Section, env: Pairs) -> tuple[str, ...]:
+    names = _secrets(top, env, "generated_secrets")
+    if both := sorted({*names} & {*_secrets(top, env)}):
+        what = f"{both[0]} appears in both secrets and generated_secrets"
+        raise mistake(top.node_of("generated_secrets"), what, hint="remove one of them")
+    return names
+
+
+def _secrets(top: Section, env: Pairs, key: str = "secrets") -> tuple[str, ...]:
+    if not top.has(key):
         return ()
     names: list[str] = []
-    for item in items_of(top.node_of("secrets"), "secrets", 100):
-        name = text_of(item, "secrets")
+    for item in items_of(top.node_of(key), key, 100):
+        name = text_of(item, key)
         assert isinstance(item, Scalar)
-        _check_variable(item, "secrets")
+        _check_variable(item, key)
         if name in names:
             raise mistake(item, f"secret {name} is listed twice")
         if name in dict(env):
-            raise mistake(item, f"{name} appears in both env and secrets", hint="remove one of them")
+            raise mistake(item, f"{name} appears in both env and {key}", hint="remove one of them")
         names.append(name)
     return tuple(names)
 

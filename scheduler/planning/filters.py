@@ -14,7 +14,15 @@ from consensus.ledger.records import Member, MemberStatus, Out
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import STOP_LEVEL, UNTRUSTED_APPS_LEVEL, Manifest, Resources, Stop, show_size
+from scheduler.manifest.manifest import (
+    PACKAGES_LEVEL,
+    STOP_LEVEL,
+    UNTRUSTED_APPS_LEVEL,
+    Manifest,
+    Resources,
+    Stop,
+    show_size,
+)
 from scheduler.planning.interpreters import needed_programs
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.trust import distrust, takes_orders
@@ -140,6 +148,8 @@ def untrusted_limits(room: NodeAllocation, wish: PlacementRequest) -> str | None
         return f"has no sandbox, so it runs only one app, and already runs {others[0]}"
     if room.member.feature_level < STOP_LEVEL and wish.manifest.stop != Stop():
         return "runs a version that does not support `stop`"
+    if room.member.feature_level < PACKAGES_LEVEL and (wish.manifest.packages or wish.manifest.uses_uv):
+        return "runs a version that does not support `packages`, `versions` or uv"
     if room.replicas >= UNTRUSTED_REPLICAS_MAX:
         return f"already runs {UNTRUSTED_REPLICAS_MAX} replicas, the limit for an untrusted node"
     return None

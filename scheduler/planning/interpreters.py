@@ -19,6 +19,9 @@ INTERPRETERS = (
 FROM_NPM = ("bun", "deno", "pnpm", "yarn")
 """Interpreters that an app can install into node_modules/.bin."""
 
+FROM_VERSIONS = {"nodejs": ("node", "npm", "npx"), "go": ("go",)}
+"""The programs that a node downloads for a key of `versions` if it lacks them."""
+
 _FIRST_PROGRAM = re.compile(r"\s*(?:cd\s+[\w./-]+\s*&&\s*)?(?:\w+=[^\s'\"\\`(]*[ \t]+)*(?:exec\s+)?([a-z]+)(?:\s|$)")
 _MAY_DO_WITHOUT = re.compile(r"[;|&\n]|\bPATH=")
 
@@ -26,6 +29,13 @@ _MAY_DO_WITHOUT = re.compile(r"[;|&\n]|\bPATH=")
 @lru_cache(maxsize=256)
 def needed_programs(manifest: Manifest) -> tuple[tuple[str, str], ...]:
     """Return each program that the node must have, with the manifest key that uses it."""
+    if manifest.packages.listed:
+        return ()  # any package may provide the program
+    provided = {program for name, _ in manifest.packages.versions for program in FROM_VERSIONS.get(name, ())}
+    return tuple(need for need in _used_programs(manifest) if need[0] not in provided)
+
+
+def _used_programs(manifest: Manifest) -> tuple[tuple[str, str], ...]:
     is_node = manifest.install.rpartition("/")[2] == "package.json"
     needed = [("node", "install")] if is_node else []
     has_python_packages = (bool(manifest.install) and not is_node) or bool(re.search(r"\bpip3?\b", manifest.build))

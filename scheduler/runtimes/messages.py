@@ -8,7 +8,7 @@ from typing import Any
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
-from scheduler.manifest.manifest import Stop, add_stop
+from scheduler.manifest.manifest import Packages, Stop, add_packages, add_stop
 
 RUNTIME = Codec()
 """The codec of everything below."""
@@ -44,7 +44,7 @@ def _with_app_kinds(plan: list[Any]) -> list[Any]:
     return [*plan, False, "", ".", False, [], False]
 
 
-@RUNTIME.message("runner.plan", version=4, upgrades={2: _with_app_kinds, 3: add_stop})
+@RUNTIME.message("runner.plan", version=5, upgrades={2: _with_app_kinds, 3: add_stop, 4: add_packages})
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
     """All that is needed to run one replica, taken from its assignment, release and manifest; secrets by name only."""
@@ -73,6 +73,12 @@ class ReplicaPlan:
     domains: tuple[str, ...] = ()
     fails_fast: bool = False  # see `Manifest.fails_fast`
     stop: Stop = field(default_factory=Stop)
+    packages: Packages = field(default_factory=Packages)
+
+    @property
+    def has_build(self) -> bool:
+        """See `Manifest.has_build`."""
+        return bool(self.install or self.build or self.packages)
 
     @property
     def installs_node(self) -> bool:
@@ -91,9 +97,14 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
 
 @RUNTIME.message(
     "runner.record",
-    version=4,
-    upgrades={1: _with_start_s_max, 2: _record_with_app_kinds, 3: lambda fields: [add_stop(fields[0]), *fields[1:]]},
-    downgrades={3: lambda fields: [fields[0][:-1], *fields[1:]]},
+    version=5,
+    upgrades={
+        1: _with_start_s_max,
+        2: _record_with_app_kinds,
+        3: lambda fields: [add_stop(fields[0]), *fields[1:]],
+        4: lambda fields: [add_packages(fields[0]), *fields[1:]],
+    },
+    downgrades=dict.fromkeys((3, 4), lambda fields: [fields[0][:-1], *fields[1:]]),
 )
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:

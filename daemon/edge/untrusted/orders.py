@@ -14,7 +14,7 @@ from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.transfer import BUNDLES, BundlePiece, FetchBundle
-from scheduler.manifest.manifest import add_stop
+from scheduler.manifest.manifest import add_packages, add_stop
 from scheduler.runtimes.messages import ReplicaPlan
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
@@ -35,13 +35,14 @@ class PublicApp:
 
 @ORDERS.message(
     "untrusted.orders",
-    version=4,
+    version=5,
     upgrades={
         1: lambda fields: [*fields, []],
         2: lambda fields: [list(map(add_stop, fields[0])), *fields[1:]],
         3: lambda fields: [*fields, []],
+        4: lambda fields: [list(map(add_packages, fields[0])), *fields[1:]],
     },
-    downgrades={2: lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]]},
+    downgrades=dict.fromkeys((2, 4), lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]]),
 )
 @dataclass(frozen=True, slots=True)
 class Orders:

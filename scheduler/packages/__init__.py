@@ -1,0 +1,1 @@
+"""Runtimes and tools from conda-forge, for the builds and replicas of apps."""

@@ -97,12 +97,15 @@ class Scheduler:
 
     # --- changing ---------------------------------------------------------------------------------------------
 
-    async def deploy(self, manifest_text: str, bundle: str | AsyncIterable[bytes], *, deadline: float) -> Deployed:
+    async def deploy(
+        self, manifest_text: str, bundle: str | AsyncIterable[bytes], *, lock_id: str = "", deadline: float
+    ) -> Deployed:
         """Make this the app's current release.
 
         Args:
             manifest_text: The app.yaml.
             bundle: The name of a source that is in the store, or the archive itself.
+            lock_id: Selects the exact versions of the release's packages; see `Packages`.
             deadline: For the copy and the agreement together.
 
         Raises:
@@ -113,6 +116,7 @@ class Scheduler:
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
         manifest = parse_manifest(manifest_text)
+        manifest = replace(manifest, packages=replace(manifest.packages, lock_id=lock_id))
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
         self._check(manifest)
         if not isinstance(bundle, str):

@@ -6,34 +6,25 @@ import argparse
 import re
 import sys
 import tempfile
-from collections import deque
-from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from cli import output
+from cli.commands.deploy_progress import follow_rollout
 from cli.options import client_of, common, read_text
 from cli.project.app_secrets import set_app_secrets
 from cli.project.deployed_app import (
-    URL,
     check_database_kept,
-    check_same_project,
-    find_app,
-    foreign_origin,
-    names_external_database,
-    own_secrets,
 )
-from cli.project.manifest_file import asks_for_database, find_manifest, renamed, uninstalled_packages
+from cli.project.manifest_file import asks_for_database, find_manifest, renamed, warn_of_unused_files
 from cli.providers.connect import add_token_flags
 from daemon.client import Client
-from mesh.errors import ConflictError, FailedError, FreecloudError, ManifestError, UpgradeNeeded, UsageError
+from mesh.errors import FreecloudError, ManifestError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.apps import App, Bundle, CheckedManifest, DeployLine, Plan
+    from daemon.documents.apps import Bundle, CheckedManifest, Plan
 
 MANIFEST_BYTES_MAX = 256 * 1024
-OUTPUT_LINES_KEPT = 200
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -46,6 +37,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         action="append",
         metavar="FILE",
         help="store the variables of a .env file as secrets of the app, from this release on",
+    )
+    parser.add_argument(
+        "--refresh-packages", action="store_true", help="take the newest versions that `packages` and `versions` allow"
     )
     parser.add_argument("--plan", action="store_true", help="show the planned changes without deploying")
     parser.add_argument(
@@ -65,7 +59,12 @@ def run(options: argparse.Namespace) -> int:
     if options.provider is not None:
         return _deploy_site(options, folder, path, env_files, values)
     client = client_of(options)
-    text = _detected(options, client, folder, values) if path is None else read_text(path, MANIFEST_BYTES_MAX)
+    if path is None:
+        from cli.project.detected_manifest import detected_manifest
+
+        text = detected_manifest(options, client, folder, values)
+    else:
+        text = read_text(path, MANIFEST_BYTES_MAX)
     try:
         checked: CheckedManifest = client.post("/v1/apps/check", {"manifest": text})
     except FreecloudError as error:
@@ -73,8 +72,8 @@ def run(options: argparse.Namespace) -> int:
     app, source = options.name or checked["name"], folder / checked["source"]
     if app != checked["name"]:
         text = renamed(text, app)
-    if path is not None and (packages := uninstalled_packages(text, source)):
-        output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
+    if path is not None:
+        warn_of_unused_files(text, path, source)
     if asks_for_database(text):
         check_database_kept(client, app)
     if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):
@@ -87,7 +86,10 @@ def run(options: argparse.Namespace) -> int:
     bundle = _upload(client, source, folder, env_files)
     if values:
         _store_secrets(client, app, text, values, dry_run=False)
-    return _follow(options, client, {"manifest": text, "bundle": bundle["bundle"]})
+    request: dict[str, object] = {"manifest": text, "bundle": bundle["bundle"]}
+    if options.refresh_packages:  # an older node refuses the field
+        request["refresh_packages"] = True
+    return follow_rollout(options, client, "/v1/apps", request)
 
 
 def _deploy_site(
@@ -154,54 +156,6 @@ def _read_env_files(paths: list[Path]) -> dict[str, str]:
     return values
 
 
-def _detected(options: argparse.Namespace, client: Client, folder: Path, values: dict[str, str]) -> str:
-    """Choose a manifest for the folder and report the choice."""
-    from cli.project.detection import chooses, detect_folder, report
-    from cli.project.identity import with_project
-
-    name, process = options.name or "", options.process or ""
-    detect = partial(detect_folder, folder, name=name, process=process, arguments=_repeated(options))
-    found = detect()
-    app, main_name = find_app(client, found["name"]), found["main_app"]
-    if not name:
-        check_same_project(app, folder)
-    main = find_app(client, main_name) if main_name else None
-    secrets = own_secrets(client, found["name"]) if main or chooses(found, "database") else []
-    if chooses(found, "database"):
-        has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
-        if has_own or (main and main.get("database") != main_name):
-            found = detect(database=False)
-        elif main and name != f"{main_name}-{process.replace('_', '-')}":
-            _check_main_app(main, folder, process)
-    if main and (lacking := sorted({*own_secrets(client, main["name"])} - {*secrets, *values})):
-        found["warnings"].append(
-            f"{found['name']} lacks variables that {main_name} has: {', '.join(lacking)}; pass the same --env-file"
-        )
-    if not options.json:
-        report(found, f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):")
-    else:
-        for warning in found["warnings"]:
-            output.warn(warning)
-    if not options.env_file and (folder / ".env").is_file() and not options.json:
-        output.note(f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`")
-    assert found["manifest"] is not None
-    return with_project(found["manifest"], folder)
-
-
-def _repeated(options: argparse.Namespace) -> list[str]:
-    """Return the arguments that the deploy of another process type needs too."""
-    flags = [("--home", options.home), ("--node", options.node)]
-    flags += [("--env-file", name) for name in options.env_file or ()]
-    return [*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)]
-
-
-def _check_main_app(main: App, folder: Path, process: str) -> None:
-    """Refuse to share the database of an app that only has the folder's name in common with this project."""
-    if why := foreign_origin(main, folder):
-        hint = f"name the app whose database it shares with `--name APP-{process.replace('_', '-')}`"
-        raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)
-
-
 def _placed(text: str, error: FreecloudError, path: Path) -> FreecloudError:
     """The error with its place in the file, as compilers write it; a terminal is shown the line itself, too."""
     for place in getattr(error, "__notes__", ()):
@@ -265,66 +219,3 @@ def _upload(client: Client, source: Path, project: Path, env_files: list[Path]) 
         content.seek(0)
         bundle = client.send_file("POST", "/v1/bundles", content)
     return bundle
-
-
-def _follow(options: argparse.Namespace, client: Client, request: dict[str, Any]) -> int:
-    progress = output.Progress()
-    event: DeployLine
-    final: DeployLine | None = None
-    shown = ""
-    streamed: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
-    try:
-        for event in client.lines("POST", "/v1/apps", body=request):
-            final = event
-            if options.json:
-                output.result(event)
-                continue
-            is_news = event["outcome"] is None and event["text"] != shown
-            if is_news:
-                shown = event["text"]
-                progress.show(shown)
-            if lines := event.get("output"):
-                streamed.extend(lines)
-                progress.end()
-                output.block("\n".join(f"  {output.one_line(line)}" for line in lines))
-                if event["outcome"] is None:
-                    progress.show(shown)
-    finally:
-        progress.end()
-    if final is None:
-        raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
-    if not options.json:
-        _report(final, streamed)
-        for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
-            output.warn(warning)
-    return 0 if final["outcome"] == "healthy" else 1
-
-
-def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[str, str]]:
-    """Remove the end of the streamed output from a log's (time, line) pairs, matching backwards from its last line."""
-    pending, kept = list(streamed), []
-    for at, line in reversed(log):
-        if pending and line == pending[-1]:
-            pending.pop()
-        else:
-            kept.append((at, line))
-    return kept[::-1]
-
-
-def _report(final: DeployLine, streamed: Sequence[str]) -> None:
-    """Print the outcome: the app's URLs, or the cause of the failure and then the log lines not shown yet."""
-    if final["outcome"] != "healthy":
-        output.note(f"freecloud: {final['text']}")
-        times = final.get("log_at") or [""] * len(final["log"])
-        for at, log_line in _unseen(list(zip(times, final["log"], strict=True)), streamed):
-            output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
-        return
-    output.line(f"{final['app']} release {final['release']} is healthy")
-    for url in final["urls"]:
-        output.line(f"  {url}")
-    if not final["urls"]:
-        output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
-    elif any(url.endswith(f"/apps/{final['app']}/") for url in final["urls"]):
-        is_first = final["urls"][0].endswith(f"/apps/{final['app']}/")
-        advice = "use relative links, or give the app a domain" if is_first else "prefer the first URL"
-        output.note(f"under /apps/{final['app']}/, links that start with / break; {advice}")

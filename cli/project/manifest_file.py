@@ -7,6 +7,7 @@ import os
 import re
 from pathlib import Path
 
+from cli import output
 from mesh.errors import UsageError
 
 NAMES = ("app.yaml", "app.yml")
@@ -51,6 +52,12 @@ def asks_for_database(text: str) -> bool:
     assert top is not None
     values = [str(value.value) for key, value in top.value if key.value == "database"]
     return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)
+
+
+def warn_of_unused_files(text: str, path: Path, source: Path) -> None:
+    """Name the project's files that a valid manifest does not use, with the lines that would."""
+    if packages := uninstalled_packages(text, source):
+        output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
 
 
 def uninstalled_packages(text: str, source: Path) -> str:

@@ -29,6 +29,7 @@ from mesh.transports.address import is_url, public_url_of
 from scheduler.manifest.manifest import AppKind, decode_manifest
 from scheduler.untrusted_output import printable_error
 
+_RULES = re.compile(r"^# detection rules ([0-9]{1,4})$", re.MULTILINE)
 _PROJECT = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -158,7 +159,15 @@ def app_document(services: Services, name: str) -> App:
         "bucket": manifest.bucket or None,
         "sites": site_documents(services.ledger.state, name),
         "project": project[1] if project else None,
+        "detection": detection_rules(current.manifest_text),
     }
+
+
+def detection_rules(manifest_text: str) -> int | None:
+    """Return the version of the rules by which a manifest was detected; None if it was not."""
+    if found := _RULES.search(manifest_text):
+        return int(found[1])
+    return 1 if _PROJECT.search(manifest_text) else None
 
 
 def _placed(services: Services, name: str) -> list[Replica]:

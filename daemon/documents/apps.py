@@ -190,6 +190,7 @@ class App(AppSummary):
     runs: list[Run]  # The latest run of the release command and of each cron job, newest first
     database: str | None  # App whose built-in database it uses, which may be itself; null if none
     project: str | None  # Id of the project in which `freecloud deploy` detected it; null if it has a manifest
+    detection: NotRequired[int | None]  # Version of the rules that detected it; null if it has a manifest
     bucket: NotRequired[str | None]  # Bucket that it has an access key for; null if none, absent on an older node
     sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale

@@ -11,7 +11,7 @@ import pytest
 
 from consensus.ledger.records import Assignment
 from daemon.api.apps.app_exec import _chosen, _execute
-from daemon.api.apps.deploys import _is_preparing
+from daemon.api.apps.rollouts import _is_preparing
 from daemon.api.services import Services
 from gossip.members import MemberState
 from gossip.record import ReplicaHealth, ReplicaReport

@@ -1,0 +1,81 @@
+"""Prints the progress and the outcome of a rollout, as the node streams them."""
+
+from __future__ import annotations
+
+import argparse
+from collections import deque
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from cli import output
+from daemon.client import Client
+from mesh.errors import FailedError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import DeployLine
+
+OUTPUT_LINES_KEPT = 200
+
+
+def follow_rollout(options: argparse.Namespace, client: Client, path: str, request: dict[str, Any]) -> int:
+    """Send a request that creates a release, follow its rollout, and return the exit code."""
+    progress = output.Progress()
+    event: DeployLine
+    final: DeployLine | None = None
+    shown = ""
+    streamed: deque[str] = deque(maxlen=OUTPUT_LINES_KEPT)
+    try:
+        for event in client.lines("POST", path, body=request):
+            final = event
+            if options.json:
+                output.result(event)
+                continue
+            is_news = event["outcome"] is None and event["text"] != shown
+            if is_news:
+                shown = event["text"]
+                progress.show(shown)
+            if lines := event.get("output"):
+                streamed.extend(lines)
+                progress.end()
+                output.block("\n".join(f"  {output.one_line(line)}" for line in lines))
+                if event["outcome"] is None:
+                    progress.show(shown)
+    finally:
+        progress.end()
+    if final is None:
+        raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
+    if not options.json:
+        _report(final, streamed)
+        for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
+            output.warn(warning)
+    return 0 if final["outcome"] == "healthy" else 1
+
+
+def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[str, str]]:
+    """Remove the end of the streamed output from a log's (time, line) pairs, matching backwards from its last line."""
+    pending, kept = list(streamed), []
+    for at, line in reversed(log):
+        if pending and line == pending[-1]:
+            pending.pop()
+        else:
+            kept.append((at, line))
+    return kept[::-1]
+
+
+def _report(final: DeployLine, streamed: Sequence[str]) -> None:
+    """Print the outcome: the app's URLs, or the cause of the failure and then the log lines not shown yet."""
+    if final["outcome"] != "healthy":
+        output.note(f"freecloud: {final['text']}")
+        times = final.get("log_at") or [""] * len(final["log"])
+        for at, log_line in _unseen(list(zip(times, final["log"], strict=True)), streamed):
+            output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
+        return
+    output.line(f"{final['app']} release {final['release']} is healthy")
+    for url in final["urls"]:
+        output.line(f"  {url}")
+    if not final["urls"]:
+        output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
+    elif any(url.endswith(f"/apps/{final['app']}/") for url in final["urls"]):
+        is_first = final["urls"][0].endswith(f"/apps/{final['app']}/")
+        advice = "use relative links, or give the app a domain" if is_first else "prefer the first URL"
+        output.note(f"under /apps/{final['app']}/, links that start with / break; {advice}")

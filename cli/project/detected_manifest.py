@@ -1,0 +1,70 @@
+"""Chooses the manifest with which `freecloud deploy` deploys a folder that has none."""
+
+from __future__ import annotations
+
+import argparse
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from cli import output
+from cli.project.deployed_app import (
+    URL,
+    check_same_project,
+    find_app,
+    foreign_origin,
+    names_external_database,
+    own_secrets,
+)
+from cli.project.detection import chooses, detect_folder, report
+from cli.project.identity import with_project
+from daemon.client import Client
+from mesh.errors import ConflictError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
+
+
+def detected_manifest(options: argparse.Namespace, client: Client, folder: Path, values: dict[str, str]) -> str:
+    """Choose a manifest for the folder and report the choice."""
+    name, process = options.name or "", options.process or ""
+    detect = partial(detect_folder, folder, name=name, process=process, arguments=_repeated(options))
+    found = detect()
+    app, main_name = find_app(client, found["name"]), found["main_app"]
+    if not name:
+        check_same_project(app, folder)
+    main = find_app(client, main_name) if main_name else None
+    secrets = own_secrets(client, found["name"]) if main or chooses(found, "database") else []
+    if chooses(found, "database"):
+        has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
+        if has_own or (main and main.get("database") != main_name):
+            found = detect(database=False)
+        elif main and name != f"{main_name}-{process.replace('_', '-')}":
+            _check_main_app(main, folder, process)
+    if main and (lacking := sorted({*own_secrets(client, main["name"])} - {*secrets, *values})):
+        found["warnings"].append(
+            f"{found['name']} lacks variables that {main_name} has: {', '.join(lacking)}; pass the same --env-file"
+        )
+    if not options.json:
+        report(found, f"no app.yaml; found {found['summary']} and chose these settings (`freecloud init` saves them):")
+    else:
+        for warning in found["warnings"]:
+            output.warn(warning)
+    if not options.env_file and (folder / ".env").is_file() and not options.json:
+        output.note(f"to set or update the app's variables from {folder / '.env'}, add `--env-file {folder / '.env'}`")
+    assert found["manifest"] is not None
+    return with_project(found["manifest"], folder)
+
+
+def _repeated(options: argparse.Namespace) -> list[str]:
+    """Return the arguments that the deploy of another process type needs too."""
+    flags = [("--home", options.home), ("--node", options.node)]
+    flags += [("--env-file", name) for name in options.env_file or ()]
+    return [*filter(None, [options.folder]), *(word for flag in flags if flag[1] for word in flag)]
+
+
+def _check_main_app(main: App, folder: Path, process: str) -> None:
+    """Refuse to share the database of an app that only has the folder's name in common with this project."""
+    if why := foreign_origin(main, folder):
+        hint = f"name the app whose database it shares with `--name APP-{process.replace('_', '-')}`"
+        raise ConflictError(f"cannot share the database of {main['name']}", why=why, hint=hint)

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
+from typing import TypeVar
 from urllib.parse import unquote_to_bytes
 
 from mesh.errors import FreecloudError, MissingError, UnavailableError
 from mesh.http.asgi import Receive, Scope, Send
 from mesh.http.messages import BROKEN_OFF, HttpRefused, PeerGone
-from storage.s3 import buckets, copy, cors, listing, multipart, objects, public
+from storage.s3 import buckets, copy, cors, forms, listing, multipart, objects, public
 from storage.s3.context import S3Context
 from storage.s3.errors import S3Error, access_denied, not_implemented, s3_error
 from storage.s3.operation import Operation, S3Request, Target
 from storage.s3.request import AccessKey, RequestHead
 from storage.s3.responses import ErrorResponse, Response, expected_error
-from storage.s3.signature import Authenticated, authenticate
-from storage.s3.unsupported import refuse_unsupported_headers, subresource_of
+from storage.s3.signature import authenticate, authenticate_form
+from storage.s3.unsupported import ENCRYPTED, refuse_unsupported_headers, subresource_of
 
 OPERATIONS: tuple[Operation, ...] = (
     *objects.OPERATIONS,
@@ -32,6 +33,8 @@ SCOPE_OPERATION = "freecloud.s3.operation"
 
 SCOPE_ERROR = "freecloud.s3.error"
 """In the ASGI scope: the S3Error with which the request failed."""
+
+_T = TypeVar("_T")
 
 _TABLE = {(each.method, each.target, each.subresource, each.copies): each for each in OPERATIONS}
 
@@ -66,24 +69,50 @@ class S3App:
         await response.send(send, head_only=head is not None and head.method == "HEAD")
 
     async def _answer(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
-        published = self._context.public
-        signed = None if published is not None and public.takes(published, head) else await self._authenticate(head)
+        context, published = self._context, self._context.public
+        if published is not None and public.takes(published, head):
+            return await public.answer(context, published, head)
+        if forms.is_form(head):
+            return await self._answer_form(head, scope, receive)
+        signed = await self._authenticate(lambda: authenticate(head, context.find_key, context.now_s()))
         if signed is None:
             if published is None:
                 raise access_denied("the request is not signed")
-            return await public.answer(self._context, published, head)
+            return await public.answer(context, published, head)
         head, key = signed.head, signed.key
+        self._check_bucket(head, key)
+        operation = _operation_of(head)
+        scope[SCOPE_OPERATION] = operation.name
+        if operation.writes:
+            _check_writable(key)
+        await refuse_unsupported_headers(context, head)
+        if operation.adds:
+            await context.check_room(0)
+        response = await operation.handler(S3Request(context, signed, _raw_body(receive), self._origin(head, scope)))
+        if head.key and head.method != "DELETE":
+            response.headers.update(ENCRYPTED)
+        return response
+
+    async def _answer_form(self, head: RequestHead, scope: Scope, receive: Receive) -> Response:
+        form = forms.Form(head, _raw_body(receive))
+        fields = await form.read_fields()
+        key = await self._authenticate(lambda: authenticate_form(fields, self._context.find_key))
+        self._check_bucket(head, key)
+        scope[SCOPE_OPERATION] = forms.OPERATION
+        _check_writable(key)
+        return await forms.post_object(self._context, form, key, self._origin(head, scope))
+
+    def _origin(self, head: RequestHead, scope: Scope) -> str:
+        """Return the scheme and host that the client used. A reverse proxy passes on the host, but may end TLS."""
+        host, proxy_url = head.headers.get("host", ""), self._context.proxy_url
+        if proxy_url and proxy_url.partition("://")[2] in (host.lower(), host.lower().removesuffix(":443")):
+            return proxy_url
+        return f"{scope['scheme']}://{host}" if host else proxy_url
+
+    def _check_bucket(self, head: RequestHead, key: AccessKey) -> None:
         self._refuse_bucket_in_host(head, key)
         if head.bucket and not key.covers(head.bucket):
             raise access_denied("the access key is not valid for this bucket")
-        operation = _operation_of(head)
-        scope[SCOPE_OPERATION] = operation.name
-        if operation.writes and key.read_only:
-            raise access_denied("the access key is read-only")
-        refuse_unsupported_headers(head.headers)
-        if operation.adds:
-            await self._context.check_room(0)
-        return await operation.handler(S3Request(self._context, signed, _raw_body(receive)))
 
     def _refuse_bucket_in_host(self, head: RequestHead, key: AccessKey) -> None:
         """Refuse the virtual-hosted style, the default of many SDKs: its object key would be taken for a bucket."""
@@ -94,15 +123,19 @@ class S3App:
                 message = "The bucket must be in the path, not in the host name. Turn on path-style addressing."
                 raise S3Error(400, "InvalidRequest", message)
 
-    async def _authenticate(self, head: RequestHead) -> Authenticated | None:
-        context = self._context
+    async def _authenticate(self, verify: Callable[[], _T]) -> _T:
         try:
-            return authenticate(head, context.find_key, context.now_s())
+            return verify()
         except S3Error as error:
             if error.code != "InvalidAccessKeyId":
                 raise
-        await context.refresh_keys()  # the key may have been created a moment ago, through another node
-        return authenticate(head, context.find_key, context.now_s())
+        await self._context.refresh_keys()  # the key may have been created a moment ago, through another node
+        return verify()
+
+
+def _check_writable(key: AccessKey) -> None:
+    if key.read_only:
+        raise access_denied("the access key is read-only")
 
 
 def _operation_of(head: RequestHead) -> Operation:

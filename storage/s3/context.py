@@ -26,3 +26,4 @@ class S3Context:
     check_room: Callable[[int], Awaitable[None]]  # raises if this disk is full, or the nodes lack so many more bytes
     report: Callable[[FreecloudError], None]  # counts a failure of the file store; its text may hold object keys
     public: PublicBuckets | None = None  # None: every request must be signed
+    proxy_url: str = ""  # the origin of a reverse proxy in front of the port

@@ -111,7 +111,7 @@ def _settings_of(request: S3Request) -> PublicBuckets:
 
 
 async def get_bucket_cors(request: S3Request) -> Response:
-    if not (rules := await _settings_of(request).read_cors(request.bucket)):
+    if not (rules := (await _settings_of(request).read_access(request.bucket)).cors):
         details = {"BucketName": request.bucket}
         raise S3Error(404, "NoSuchCORSConfiguration", "The bucket has no CORS configuration.", details)
     return XmlResponse("CORSConfiguration", [("CORSRule", _elements_of(rule)) for rule in rules])

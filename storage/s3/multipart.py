@@ -183,7 +183,7 @@ async def complete_multipart_upload(request: S3Request) -> Response:
             raise
         response.headers.update(version_headers(completed.version_id))
         return [
-            ("Location", quote(f"/{request.bucket}/{request.key}")),
+            ("Location", request.object_url),
             ("Bucket", request.bucket),
             ("Key", request.key),
             ("ETag", f'"{completed.etag}"'),

@@ -1,4 +1,4 @@
-"""PutObject, GetObject, HeadObject, DeleteObject and GetObjectTagging."""
+"""PutObject, GetObject, HeadObject, DeleteObject, GetObjectTagging and PutObjectAcl."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from storage.s3.operation import Operation, S3Request, Target
 from storage.s3.payload import stored_encoding
 from storage.s3.request import RequestHead
 from storage.s3.responses import ContentResponse, Response, XmlResponse
+from storage.s3.unsupported import refuse_private_acl
 
 RECHECK_KEY_BYTES = 1 << 20
 """A larger download stops when its access key is revoked."""
@@ -205,6 +206,15 @@ async def get_object_tagging(request: S3Request) -> Response:
     return XmlResponse("Tagging", [("TagSet", ())], version_headers(version_id))
 
 
+async def put_object_acl(request: S3Request) -> Response:
+    """Confirm a canned ACL that the object already has. Other values of the header were refused with the request."""
+    if not request.headers.get("x-amz-acl") or (await request.small_body()).strip():
+        raise not_implemented("PutObjectAcl without a canned ACL in x-amz-acl")
+    _, version_id = await _find_requested(request)
+    await refuse_private_acl(request.context, request.head)
+    return Response(200, version_headers(version_id))
+
+
 async def remove(
     context: S3Context, bucket: str, key: str, version_id: str | None = None, if_match: tuple[str, ...] = ()
 ) -> dict[str, str]:
@@ -246,4 +256,5 @@ OPERATIONS = (
     Operation("HEAD", Target.OBJECT, "", head_object),
     Operation("DELETE", Target.OBJECT, "", delete_object, writes=True),
     Operation("GET", Target.OBJECT, "tagging", get_object_tagging),
+    Operation("PUT", Target.OBJECT, "acl", put_object_acl, writes=True),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from enum import Enum
 from functools import cached_property
+from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from mesh.dataclass import dataclass
@@ -30,13 +31,19 @@ class Target(Enum):
 class S3Request:
     """A request whose signature is valid, and whose key may use this bucket for this operation."""
 
-    def __init__(self, context: S3Context, signed: Authenticated, raw_body: AsyncIterable[bytes]) -> None:
+    def __init__(self, context: S3Context, signed: Authenticated, raw_body: AsyncIterable[bytes], origin: str) -> None:
         self.context = context
         self.head = head = signed.head
         self.access_key: AccessKey = signed.key
         self.bucket, self.key, self.query, self.headers = head.bucket, head.key, head.query, head.headers
         self._seed = signed.seed
         self._raw_body = raw_body
+        self._origin = origin
+
+    @property
+    def object_url(self) -> str:
+        """The object's URL, at the endpoint that the client used."""
+        return self._origin + quote(f"/{self.bucket}/{self.key}")
 
     @cached_property
     def payload(self) -> Payload:

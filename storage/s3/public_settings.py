@@ -41,5 +41,5 @@ class PublicBuckets(Protocol):
     async def set_cors(self, bucket: str, rules: tuple[CorsRule, ...], *, deadline: float) -> None:
         """Replace a bucket's CORS rules."""
 
-    async def read_cors(self, bucket: str) -> tuple[CorsRule, ...]:
-        """Return a bucket's CORS rules, including every change that was acknowledged before this call."""
+    async def read_access(self, bucket: str) -> WebAccess:
+        """Return a bucket's settings, including every change that was acknowledged before this call."""

@@ -1,4 +1,4 @@
-"""Authenticates S3 requests without I/O: Signature V4 in the header or the query, and V2 in the query."""
+"""Authenticates S3 requests without I/O: Signature V4 in the header, and V4 or V2 in the query or a form."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from functools import lru_cache
 from urllib.parse import quote, unquote_to_bytes
 
 from mesh.dataclass import dataclass
-from storage.s3.errors import S3Error
+from storage.s3.errors import S3Error, access_denied
 from storage.s3.request import AccessKey, RequestHead
 
 ALGORITHM = "AWS4-HMAC-SHA256"
@@ -32,6 +32,8 @@ _V4_PARAMETERS = (
     "X-Amz-Signature",
 )
 _V2_PARAMETERS = ("AWSAccessKeyId", "Expires", "Signature")
+_V4_FIELDS = ("policy", "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature")
+_V2_FIELDS = ("policy", "awsaccesskeyid", "signature")
 _NOT_HEADERS = frozenset({*(name.lower() for name in _V4_PARAMETERS), "x-amz-content-sha256"})
 # The payload hash is signed as a line of its own, and CloudFront adds its request id on the way.
 _MAY_BE_UNSIGNED = frozenset({"x-amz-content-sha256", "x-amz-cf-id"})
@@ -108,6 +110,38 @@ def authenticate(head: RequestHead, find_key: FindKey, now_s: float) -> Authenti
     if v2_query:
         return _v2_query(head, find_key, now_s)
     return None
+
+
+def authenticate_form(fields: Mapping[str, str], find_key: FindKey) -> AccessKey:
+    """Verify the signature of a POST form's policy, and return its key. `fields` has lower-case names.
+
+    Raises:
+        S3Error: The signature is missing, malformed or wrong, or its key is unknown.
+    """
+    if fields.keys().isdisjoint((*_V4_FIELDS, *_V2_FIELDS)):
+        raise access_denied("the form has no signed policy before its file")
+    is_v2 = "awsaccesskeyid" in fields and "x-amz-signature" not in fields
+    if missing := [name for name in (_V2_FIELDS if is_v2 else _V4_FIELDS) if name not in fields]:
+        raise S3Error(400, "InvalidArgument", f"The form needs these fields before its file: {', '.join(missing)}.")
+    if is_v2:
+        key, given = _key(find_key, fields["awsaccesskeyid"]), fields["signature"]
+        expected = base64.b64encode(hmac.digest(key.secret.encode(), fields["policy"].encode(), "sha1")).decode()
+    else:
+        policy, algorithm, credential, timestamp, given = (fields[name] for name in _V4_FIELDS)
+        if algorithm != ALGORITHM:
+            raise S3Error(400, "InvalidArgument", f"The field x-amz-algorithm must be {ALGORITHM}.")
+        access_key_id, scope, _ = _credential("InvalidArgument", credential, timestamp)
+        key = _key(find_key, access_key_id)
+        expected = _hex_hmac(_signing_key(key.secret, scope), policy)
+    if not is_same_signature(expected, given):
+        message = "The signature does not match. Check the secret key, and that the policy is sent unchanged."
+        raise S3Error(403, "SignatureDoesNotMatch", message)
+    return key
+
+
+def is_valid_header(name: str, value: str) -> bool:
+    """Check a lower-case name and a value that did not arrive as a header, but may be sent as one."""
+    return bool(_HEADER_NAME.fullmatch(name)) and not _CONTROL.search(value)
 
 
 def is_same_signature(expected: str, given: str) -> bool:
@@ -191,7 +225,8 @@ def _v2_query(head: RequestHead, find_key: FindKey, now_s: float) -> Authenticat
     raise _mismatch()
 
 
-def _claim(malformed: str, credential: str, timestamp: str, signed_headers: str, signature: str) -> _Claim:
+def _credential(malformed: str, credential: str, timestamp: str) -> tuple[str, str, float]:
+    """Return the access key id, the scope and the Unix time of a V4 signature."""
     found = _CREDENTIAL.fullmatch(credential)
     if found is None:
         raise S3Error(400, malformed, "The credential must have the form KEY/YYYYMMDD/REGION/s3/aws4_request.")
@@ -200,9 +235,14 @@ def _claim(malformed: str, credential: str, timestamp: str, signed_headers: str,
         raise S3Error(400, malformed, "X-Amz-Date must have the form YYYYMMDDTHHMMSSZ.")
     if found[3] != timestamp[:8]:
         raise S3Error(400, malformed, "The date of the credential is not the date of the request.")
+    return found[1], found[2], signed_at_s
+
+
+def _claim(malformed: str, credential: str, timestamp: str, signed_headers: str, signature: str) -> _Claim:
+    access_key_id, scope, signed_at_s = _credential(malformed, credential, timestamp)
     if not signed_headers.isascii() or "host" not in signed_headers.split(";"):
         raise S3Error(400, malformed, "The signed headers must be a list of header names that includes host.")
-    return _Claim(found[1], found[2], timestamp, signed_at_s, signed_headers, signature)
+    return _Claim(access_key_id, scope, timestamp, signed_at_s, signed_headers, signature)
 
 
 def _verify_v4(head: RequestHead, key: AccessKey, claim: _Claim, *payload_hashes: str) -> Seed:
@@ -253,7 +293,7 @@ def _query_headers(head: RequestHead) -> Iterator[tuple[str, str]]:
     for raw_name, _, raw_value in _pairs(head.raw_query):
         name, value = raw_name.lower().decode("latin-1"), raw_value.decode("latin-1")
         if name.startswith("x-amz-") and name not in _NOT_HEADERS:
-            if not _HEADER_NAME.fullmatch(name) or _CONTROL.search(value):
+            if not is_valid_header(name, value):
                 raise S3Error(400, "InvalidArgument", "An x-amz-* parameter of the URL is not a valid header.")
             yield name, value
 

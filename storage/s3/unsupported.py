@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from storage.s3.errors import not_implemented
+from mesh.errors import MissingError
+from storage.s3.context import S3Context
+from storage.s3.errors import S3Error, not_implemented
+from storage.s3.request import RequestHead
+
+ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
+"""In responses about an object. Every object is encrypted at rest with AES-256-GCM."""
 
 SUBRESOURCES = frozenset(
     [
@@ -74,13 +80,13 @@ _PARAMETERS = frozenset(
 """Arguments of operations, which clients may send without a value."""
 
 _FEATURES = {
-    "x-amz-server-side-encryption": "Choosing server-side encryption (all objects are encrypted at rest)",
-    "x-amz-copy-source-server-side-encryption": "Choosing server-side encryption (all objects are encrypted at rest)",
+    "x-amz-server-side-encryption": "Encryption other than AES256 with the bucket's own key",
+    "x-amz-copy-source-server-side-encryption": "Encryption other than AES256 with the bucket's own key",
     "x-amz-object-lock-": "Object lock",
     "x-amz-bucket-object-lock-enabled": "Object lock",
     "x-amz-tagging": "Tagging",
-    "x-amz-acl": "An ACL other than private (see `freecloud storage public`)",
-    "x-amz-grant-": "An ACL other than private (see `freecloud storage public`)",
+    "x-amz-acl": "An ACL other than private or public-read (see `freecloud storage public`)",
+    "x-amz-grant-": "An ACL other than private or public-read (see `freecloud storage public`)",
     "x-amz-storage-class": "A storage class other than STANDARD",
     "x-amz-website-redirect-location": "A website redirect",
     "x-amz-write-offset-bytes": "Appending to an object",
@@ -94,10 +100,20 @@ _PREFIXES = tuple(_FEATURES)
 _HARMLESS = {
     "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read"),
     "x-amz-bucket-object-lock-enabled": ("false",),
+    "x-amz-grant-full-control": ("id=freecloud", 'id="freecloud"'),
+    "x-amz-object-lock-legal-hold": ("off",),
+    "x-amz-server-side-encryption": ("aes256",),
+    "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
     "x-amz-storage-class": ("standard",),
     "x-amz-tagging-directive": ("copy", "replace"),
 }
 """Values that ask for what the server does anyway."""
+
+_PUBLIC_READ = (
+    ("x-amz-acl", "public-read"),
+    ("x-amz-grant-read", "uri=http://acs.amazonaws.com/groups/global/allusers"),
+)
+"""Headers that are true in a public bucket."""
 
 
 def subresource_of(query: Mapping[str, str]) -> str:
@@ -114,8 +130,35 @@ def subresource_of(query: Mapping[str, str]) -> str:
     )
 
 
-def refuse_unsupported_headers(headers: Mapping[str, str]) -> None:
-    """Raise NotImplemented if a header asks for a feature that this server lacks."""
-    for name, value in headers.items():
-        if name.startswith(_PREFIXES) and value and value.lower() not in _HARMLESS.get(name, ()):
+async def refuse_unsupported_headers(context: S3Context, head: RequestHead) -> None:
+    """Raise NotImplemented if a header asks for a feature that this server lacks, unless it is true already."""
+    for name, value in head.headers.items():
+        if not (name.startswith(_PREFIXES) and value) or value.lower() in _HARMLESS.get(name, ()):
+            continue
+        if (name, value.lower().replace('"', "")) not in _PUBLIC_READ:
             raise not_implemented(next(what for prefix, what in _FEATURES.items() if name.startswith(prefix)))
+        if not await _is_public(context, head.bucket):
+            message = (
+                "The ACL public-read is accepted only in a public bucket, because objects have no ACLs of their own. "
+                f"Remove it, or publish the whole bucket with `freecloud storage public {head.bucket[:100]}`."
+            )
+            raise S3Error(501, "NotImplemented", message)
+
+
+async def refuse_private_acl(context: S3Context, head: RequestHead) -> None:
+    """Raise NotImplemented if a request asks for a private object in a public bucket.
+
+    This is for forms and PutObjectAcl. Other requests are exempt, because rclone sends `private` by default.
+    """
+    if head.headers.get("x-amz-acl", "").lower() == "private" and await _is_public(context, head.bucket):
+        raise not_implemented("The ACL private in a public bucket, where anyone can read every object,")
+
+
+async def _is_public(context: S3Context, bucket: str) -> bool:
+    """Check whether anyone may read a bucket. It may have been published a moment ago, through another node."""
+    if context.public is None or not bucket:
+        return False
+    try:
+        return context.public.access(bucket).is_public or (await context.public.read_access(bucket)).is_public
+    except MissingError:
+        return False

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import httpx
 import pytest
 from botocore.exceptions import ClientError
 
@@ -169,9 +170,34 @@ def test_files_pass_between_boto3_and_the_storage_command(port: Port, tmp_path: 
         assert (tmp_path / "back.bin").read_bytes() == content
 
 
-def test_django_storages(port: Port, tmp_path: Path) -> None:
+def test_boto3_presigned_forms(port: Port) -> None:
+    v2, bucket = port.bucket("forms")
+    trust = ssl.create_default_context(cafile=ca_bundle_of(port.node))
+    origin = "https://app.example.org"
+    rule = {"AllowedOrigins": [origin], "AllowedMethods": ["POST"]}
+    v2.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
+    with httpx.Client(verify=trust, trust_env=False, timeout=60, headers={"origin": origin}) as browser:
+        for s3 in (v2, s3_client(port.node, port.key, signature_version="s3v4")):
+            form = s3.generate_presigned_post(
+                bucket, "up/${filename}", Conditions=[["content-length-range", 1, 2 * MIB]]
+            )
+            content = os.urandom(2 * MIB)
+            stored, refused = (
+                browser.post(form["url"], data=form["fields"], files={"file": ("café 1.bin", sent)})
+                for sent in (content, content + b"1")
+            )
+            assert (stored.status_code, refused.status_code) == (204, 400) and "EntityTooLarge" in refused.text
+            assert stored.headers["location"] == f"{endpoint_of(port.node)}/{bucket}/up/caf%C3%A9%201.bin"
+            assert [each.headers["access-control-allow-origin"] for each in (stored, refused)] == [origin, origin]
+            assert s3.get_object(Bucket=bucket, Key="up/café 1.bin")["Body"].read() == content
+
+
+@pytest.mark.parametrize("port, acl", [("http", "public-read"), ("https", "")], indirect=["port"])
+def test_django_storages(port: Port, acl: str, tmp_path: Path) -> None:
     s3, bucket = port.bucket("django")
-    port.run(tmp_path, sys.executable, "-m", "tests.e2e.django_site", bucket, tmp_path / "static")
+    if acl:
+        assert port.other_node.run("storage", "public", bucket).status == 0
+    port.run(tmp_path, sys.executable, "-m", "tests.e2e.django_site", bucket, tmp_path / "static", acl)
     stored = [each["Key"] for each in s3.list_objects_v2(Bucket=bucket)["Contents"]]
     assert stored == ["media/export.bin", "static/css/site.css"]
 

@@ -1,4 +1,4 @@
-"""Uses django-storages as a site would, with default settings: `python -m tests.e2e.django_site BUCKET FOLDER`.
+"""Uses django-storages as a site would, with default settings: `python -m tests.e2e.django_site BUCKET FOLDER [ACL]`.
 
 boto3 takes the key and the endpoint from the environment. A step that fails raises.
 """
@@ -63,9 +63,11 @@ def collect_static(folder: Path) -> None:
     assert fetch(storages["staticfiles"].url("css/site.css")) == ("text/css", b"body {}")
 
 
-def main(bucket: str, folder: str) -> None:
+def main(bucket: str, folder: str, acl: str = "") -> None:
     settings.configure(
         INSTALLED_APPS=["django.contrib.staticfiles"],
+        AWS_DEFAULT_ACL=acl or None,
+        AWS_QUERYSTRING_AUTH=acl != "public-read",
         STATIC_URL="/static/",
         STATICFILES_DIRS=[folder],
         STORAGES={

@@ -126,8 +126,8 @@ class Directory:
             is_cacheable = freshness.is_cacheable
         return is_cacheable and self._state_freshness.is_cacheable and not self._lacks_key
 
-    async def read_cors(self, bucket: str) -> tuple[CorsRule, ...]:
-        return (await self.read(bucket)).cors
+    async def read_access(self, bucket: str) -> WebAccess:
+        return (await self.read(bucket)).access()
 
     async def read(self, bucket: str) -> Settings:
         """Return a bucket's settings with every acknowledged change, as long as there is a quorum."""

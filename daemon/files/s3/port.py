@@ -47,6 +47,7 @@ class S3Port:
                 check_room=self._check_room,
                 report=core.refusals.add_error,
                 public=cdn.directory(),
+                proxy_url=core.config.api.s3_url,
             )
         )
 

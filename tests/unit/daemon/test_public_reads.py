@@ -23,6 +23,7 @@ from storage.s3.cors import RULES_MAX
 from storage.s3.cors_rules import CorsRule, cors_headers
 from tests.unit.http.served import wire_to
 from tests.unit.storage.s3_server import Answer, Server, answer_on, s3_server
+from tests.unit.storage.test_s3_forms import post, signed
 
 CACHED = "public, max-age=0, s-maxage=3600"
 CDN = CdnSettings(("https://www.example.org", "https://shared.example.org/photos"), ("203.0.113.0/24",))
@@ -214,6 +215,35 @@ async def test_bad_cors_rules_are_refused(
     node = await website(tmp_path, monkeypatch)
     body = f"<CORSConfiguration>{rules}</CORSConfiguration>".encode()
     assert (await node.server.ask("PUT", "/photos?cors", body)).error == (400, code)
+
+
+async def test_headers_are_accepted_only_if_they_are_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    server = (await website(tmp_path, monkeypatch)).server
+    await server.ask("PUT", "/private")
+    for name, value, statuses in (
+        ("x-amz-acl", "public-read", [200, 501]),
+        ("x-amz-grant-read", 'uri="http://acs.amazonaws.com/groups/global/AllUsers"', [200, 501]),
+        ("x-amz-acl", "public-read-write", [501, 501]),
+        ("x-amz-acl", "authenticated-read", [501, 501]),
+        ("x-amz-acl", "bucket-owner-full-control", [200, 200]),
+        ("x-amz-server-side-encryption", "AES256", [200, 200]),
+        ("x-amz-object-lock-legal-hold", "OFF", [200, 200]),
+        ("x-amz-object-lock-legal-hold", "ON", [501, 501]),
+    ):
+        for method, target in (("PUT", "b"), ("POST", "b?uploads=")):
+            answers = [await server.ask(method, f"/{each}/{target}", **{name: value}) for each in ("photos", "private")]
+            assert [each.status for each in answers] == statuses, (name, value)
+    assert (await server.ask("HEAD", "/photos/a")).headers["x-amz-server-side-encryption"] == "AES256"
+    assert (await server.ask("PUT", "/fresh", x_amz_acl="public-read")).status == 501
+
+    assert (await server.ask("PUT", "/photos/a?acl=", x_amz_acl="public-read")).status == 200
+    assert (await server.ask("PUT", "/photos/none?acl=", x_amz_acl="public-read")).error == (404, "NoSuchKey")
+    assert (await server.ask("PUT", "/private/b?acl=", x_amz_acl="private")).status == 200
+    assert (await server.ask("PUT", "/photos/a?acl=", x_amz_acl="private")).status == 501
+    assert (await post(server, signed({"acl": "private"}))).status == 501
+    assert (await server.ask("GET", "/photos/a")).body == b"1" * 20_000
+    assert (await post(server, signed({"acl": "public-read"}))).status == 204
+    assert (await server.ask("PUT", "/photos/a", b"from rclone", x_amz_acl="private")).status == 200
 
 
 def test_the_first_matching_cors_rule_decides() -> None:

@@ -57,7 +57,7 @@ class Store:
 
         sent: list[bytes] = []
         head = head_of("GET", f"http://host/photos?{urlencode(query)}")
-        response = await handler(S3Request(self.context, Authenticated(KEY, head, None), raw_body()))
+        response = await handler(S3Request(self.context, Authenticated(KEY, head, None), raw_body(), "http://h"))
         await response.send(send, head_only=False)
         return read_xml(b"".join(sent), root)
 

@@ -218,3 +218,10 @@ async def test_uploads_are_listed_page_by_page(tmp_path: Path, query: str, expec
         key_marker = (page.text("NextKeyMarker") or "").replace("/", "%2F")
         markers = f"&key-marker={key_marker}&upload-id-marker={page.text('NextUploadIdMarker')}"
     assert (found, page.text("IsTruncated")) == (expected, "false")
+
+
+async def test_the_location_of_a_completed_upload_is_a_url(tmp_path: Path) -> None:
+    server = await s3_server(tmp_path)
+    server.host = "node.test:6790"
+    answer = await server.ask("POST", await started(server, *PARTS, key="a%20b/c"), ALL)
+    assert answer.text("Location") == "http://node.test:6790/photos/a%20b/c"

@@ -213,7 +213,7 @@ async def test_unsupported_features_change_nothing(tmp_path: Path) -> None:
     for name, value in (
         ("x-amz-acl", "public-read"),
         ("x-amz-grant-read", "id=1"),
-        ("x-amz-server-side-encryption", "AES256"),
+        ("x-amz-server-side-encryption", "aws:kms"),
         ("x-amz-server-side-encryption-customer-key", "a2V5"),
         ("x-amz-object-lock-mode", "GOVERNANCE"),
         ("x-amz-tagging", "a=b"),

@@ -119,6 +119,7 @@ class ChunkedBody:
         "_extension_bytes",
         "_limits",
         "_received",
+        "_size_hint",
         "_size_max",
         "_trailer_bytes",
         "_trailer_fields",
@@ -128,11 +129,16 @@ class ChunkedBody:
     def __init__(self, limits: HttpLimits, size_max: int) -> None:
         self._limits = limits
         self._size_max = size_max
+        self._size_hint = ""
         self._at = _At.SIZE
         self._chunk_left = 0
         self._received = 0
         self._extension_bytes = 0
         self._trailer_bytes = self._trailer_fields = 0
+
+    def limit(self, size_max: int, hint: str) -> None:
+        """Replace the size limit, and give its error a hint."""
+        self._size_max, self._size_hint = size_max, hint
 
     def next(self, inbox: Inbox) -> bytes | Signal:
         """Return the next bytes of the body, NEED_DATA, or END after the trailer section.
@@ -174,7 +180,7 @@ class ChunkedBody:
         size = int(match.group(1), 16)
         self._received += size
         if self._received > self._size_max:
-            raise body_too_large(self._limits)
+            raise body_too_large(self._size_max, self._size_hint)
         self._chunk_left = size
         self._at = _At.DATA if size else _At.TRAILER
         return True

@@ -156,6 +156,10 @@ class Exchange:
             return 0.0
         return max(0.0, trio.current_time() - self._asked_at - self._credit_s)
 
+    def limit_body(self, bytes_max: int, hint: str) -> None:
+        """Give this request its own body limit. See `RequestReader.limit_body`."""
+        self._reader.limit_body(bytes_max, hint)
+
     def receive_arrived(self, bytes_max: int) -> bytes:
         """Return the part of the request body that arrived with the headers, without waiting for more.
 

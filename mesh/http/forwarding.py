@@ -32,6 +32,7 @@ class Address:
 
     prefix: bytes = b""  # stripped from the path and sent as X-Forwarded-Prefix
     extra: tuple[tuple[bytes, bytes], ...] = ()  # fields that the relay adds
+    cookie: bytes = b""  # a Set-Cookie value that the relay adds to the response
 
 
 def passes_upgrade(request: RequestHead) -> bool:
@@ -104,6 +105,11 @@ def _proxy_prefix(forwarded: dict[bytes, bytes]) -> bytes:
     return prefix if _PLAIN_PATH.fullmatch(prefix) else b""
 
 
+def public_prefix(request: RequestHead, endpoints: Endpoints, prefix: bytes) -> bytes:
+    """Return an app's path prefix as the client sees it, which a trusted proxy's own prefix precedes."""
+    return _proxy_prefix(forwarded_fields(request)) + prefix if prefix and endpoints.is_proxy else prefix
+
+
 def downstream_fields(response: ResponseHead) -> ResponseFields:
     """Return the upstream's response headers to send to the client. `ResponseWriter` adds the framing headers."""
     if response.onward is None:
@@ -123,7 +129,7 @@ def prefixed_fields(
         return fields
     forwarded = forwarded_fields(request) if endpoints.is_proxy else {}
     hosts = (request.host.lower(), forwarded.get(b"x-forwarded-host", request.host).lower())
-    return fields_of(with_prefix(_passed_back(response), _proxy_prefix(forwarded) + prefix, hosts))
+    return fields_of(with_prefix(_passed_back(response), public_prefix(request, endpoints, prefix), hosts))
 
 
 def _passed_back(response: ResponseHead) -> Headers:

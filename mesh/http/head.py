@@ -44,6 +44,9 @@ _PATH = re.compile(rb"/%b(?:%%[0-9A-Fa-f]{2}%b)*" % (_UNESCAPED, _UNESCAPED))
 _QUERY = re.compile(rb"[!$-;=?-~]*")
 """A valid query string. It allows what browsers leave unescaped ([, ], |, ^ and braces), but not ", <, > or #."""
 
+_RAW_TARGET = re.compile(rb"[^\x00-\x20\x7f#]*")
+"""A target that a proxy passes on. It excludes the bytes that could end a request line, and fragments."""
+
 _USUAL_LINE = re.compile(
     rb"(GET|HEAD|POST|PUT|DELETE) ((%b)(?:\?(%b))?) HTTP/1\.1\r\n" % (_PATH.pattern, _QUERY.pattern)
 )
@@ -106,10 +109,10 @@ def parse_request_head(head: bytes, limits: HttpLimits) -> RequestHead:
     read = _read_fields if len(block) <= REMEMBERED_BYTES_MAX else _read_fields.__wrapped__
     fields = read(method, http_1_0, block, limits.fields_max)
     if fields.content_length > limits.body_bytes_max:
-        raise body_too_large(limits)
+        raise body_too_large(limits.body_bytes_max)
     host = fields.host
     if not usual:
-        host, path, query = _target(method, target, host)
+        host, path, query = _target(method, target, host, limits)
         target = path + b"?" + query if b"?" in target else path
     return RequestHead(
         fields.method,
@@ -292,7 +295,7 @@ def _only_host(headers: Headers, http_1_0: bool) -> bytes:
     return hosts[0]
 
 
-def _target(method: bytes, target: bytes, host: bytes) -> tuple[bytes, bytes, bytes]:
+def _target(method: bytes, target: bytes, host: bytes, limits: HttpLimits) -> tuple[bytes, bytes, bytes]:
     """Return the host, path and query of a request target (RFC 9112 3.2)."""
     if target == b"*":
         if method != b"OPTIONS":
@@ -308,7 +311,8 @@ def _target(method: bytes, target: bytes, host: bytes) -> tuple[bytes, bytes, by
         if not target.startswith(b"/"):
             target = b"/" + target
     path, _, query = target.partition(b"?")
-    if not _PATH.fullmatch(path) or not _QUERY.fullmatch(query):
+    is_allowed = limits.allows_raw_targets and _RAW_TARGET.fullmatch(target)
+    if not is_allowed and not (_PATH.fullmatch(path) and _QUERY.fullmatch(query)):
         raise HttpRefused("the request target contains characters that must be percent-encoded")
     return host, path, query
 
@@ -355,10 +359,9 @@ def _length(values: list[bytes]) -> int:
     return length
 
 
-def body_too_large(limits: HttpLimits) -> HttpRefused:
-    return HttpRefused(
-        "the body is too large", status=413, why=f"the limit is {limits.body_bytes_max} bytes", code="limit.body"
-    )
+def body_too_large(bytes_max: int, hint: str = "") -> HttpRefused:
+    why = f"the limit is {bytes_max} bytes"
+    return HttpRefused("the body is too large", status=413, why=why, hint=hint, code="limit.body")
 
 
 def _line_too_long(limits: HttpLimits) -> HttpRefused:

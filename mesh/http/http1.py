@@ -9,8 +9,8 @@ Source: RFC 9112; the pull interface follows h11's `next_event`.
 
 from __future__ import annotations
 
-from mesh.http.body import NO_BODY, Body, Inbox, LengthBody, body_of
-from mesh.http.head import LENGTH_MAX, check_partial_head, parse_request_head, parse_response_head
+from mesh.http.body import NO_BODY, Body, ChunkedBody, Inbox, LengthBody, body_of
+from mesh.http.head import LENGTH_MAX, body_too_large, check_partial_head, parse_request_head, parse_response_head
 from mesh.http.limits import HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, RequestHead, ResponseHead, Signal
 
@@ -143,6 +143,17 @@ class RequestReader(_Reader):
         self.complete = self._body is NO_BODY
         self._in_body = not self.complete
         return request
+
+    def limit_body(self, bytes_max: int, hint: str) -> None:
+        """Limit the size of the current request's body, before any of it is read. Errors are final.
+
+        Raises:
+            HttpRefused: Its Content-Length is larger. A chunked body is refused when it outgrows the limit.
+        """
+        if isinstance(self._body, ChunkedBody):
+            self._body.limit(bytes_max, hint)
+        elif (self._body.remaining or 0) > bytes_max:
+            raise self.fail(body_too_large(bytes_max, hint))
 
     def read_whole(self, piece: bytes) -> RequestHead | None:
         """Parse received bytes without buffering them, if they are exactly one HTTP request without a body.

@@ -55,6 +55,9 @@ class HttpLimits:
     speaks_for_itself: bool = False
     """Whether responses are this server's own, not a proxied app's, so that 400, 401 and the like penalise a client."""
 
+    allows_raw_targets: bool = False
+    """Whether a path or query may hold bytes that should be percent-encoded. For a proxy, which decodes neither."""
+
     allows_local_plain: bool = False
     """A TLS server also accepts plain HTTP from its own machine, whose traffic crosses no network."""
 

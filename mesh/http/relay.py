@@ -8,6 +8,7 @@ returned `Outcome` whether to retry.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from enum import Enum
 from functools import partial
 
@@ -21,6 +22,7 @@ from mesh.http.http1 import ResponseReader
 from mesh.http.limits import DEFAULT_LIMITS, HttpLimits
 from mesh.http.messages import Framing, HttpRefused, PeerGone, ResponseHead, Signal
 from mesh.http.reactor import ReactorStream
+from mesh.http.responses import encode_lines
 from mesh.http.streams import BROKEN, ByteStream, receive_until, send_within
 from mesh.http.upgraded import converse
 
@@ -232,12 +234,12 @@ class _RelayAttempt:
         self._began = trio.current_time()
         self._is_sending = False  # the request body is being sent; each write has its own deadline
         self._all_sent = False
-        self._prefix = b""
+        self._prefix = self._cookie = b""
         self._client_fault: HttpRefused | PeerGone | None = None
         self.outcome = Outcome(RelayStatus.SERVED)
 
     async def run(self, address: Address) -> None:
-        request, self._prefix = self._exchange.request, address.prefix
+        request, self._prefix, self._cookie = self._exchange.request, address.prefix, address.cookie
         if self._body.small:
             content = await self._body.whole()
             sent_at, self._upstream.sent_at = self._upstream.sent_at, None
@@ -323,6 +325,8 @@ class _RelayAttempt:
             await self._converse(head)
             return
         headers = prefixed_fields(head, exchange.request, exchange.endpoints, self._prefix)
+        if self._cookie:  # on a copy, because equal responses share their fields
+            headers = replace(headers, lines=headers.lines + encode_lines([(b"set-cookie", self._cookie)]))
         first = self._next_piece()
         if first is Signal.NEED_DATA:
             await exchange.start(head.status, headers)
@@ -449,7 +453,8 @@ class _RelayAttempt:
     async def _converse(self, head: ResponseHead) -> None:
         """Forward the 101 response, then copy bytes both ways until both sides finish."""
         self.outcome.upgraded = True
-        client = await self._exchange.upgrade(upgrade_headers(head))
+        cookies = [(b"set-cookie", self._cookie)] if self._cookie else []
+        client = await self._exchange.upgrade([*upgrade_headers(head), *cookies])
         was_idle = await converse(
             client,
             self._upstream.stream,

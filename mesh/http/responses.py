@@ -196,7 +196,7 @@ def problem(status: int, title: str, *, code: str, detail: str = "", hint: str =
 
 def refusal(error: HttpRefused) -> tuple[int, Headers, bytes]:
     """Return the status, headers and body of the error response to a rejected request."""
-    headers, body = problem(error.status, error.what, code=error.stable_code, detail=error.why)
+    headers, body = problem(error.status, error.what, code=error.stable_code, detail=error.why, hint=error.hint)
     return error.status, headers, body
 
 

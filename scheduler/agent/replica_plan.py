@@ -51,6 +51,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         fails_fast=manifest.fails_fast,
         stop=manifest.stop,
         packages=manifest.packages,
+        request_timeout_s=manifest.http.timeout_s,
     )
 
 

@@ -26,6 +26,7 @@ from scheduler.ingress.local import ReplicaStream
 from scheduler.ingress.public_names import CHALLENGE_PATH, PublicNames, needs_https
 from scheduler.ingress.request_log import End, RequestLog, RequestRecord
 from scheduler.ingress.routes import AppMatch, RouteTable, Target, find_app
+from scheduler.ingress.sticky import named_replica, token_in
 from scheduler.ingress.upstreams import UpstreamPool
 
 if TYPE_CHECKING:
@@ -80,8 +81,12 @@ class IngressFastPath:
                 return None
             if endpoints.via is Via.EDGE:
                 endpoints = visitor_endpoints(request, endpoints, ())
-        now = client.now
-        target = self.balancer.choose(now, route.ready)
+        now, targets = client.now, route.ready
+        if route.http is not None and route.http.sticky:
+            if (named := named_replica(token_in(request, route.name), targets)) is None:
+                return None  # the response needs a cookie, or the replica is behind a trusted node
+            targets = (named,)
+        target = self.balancer.choose(now, targets)
         if target is None or not ((is_local := self.pool.is_local(target)) or self.pool.has_room(target)):
             return None
         self.accounts.begin()

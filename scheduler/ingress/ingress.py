@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from mesh.http.exchange import Exchange, Handler
+from mesh.http.head import LENGTH_MAX
 from mesh.http.messages import Endpoints, HttpRefused, PeerGone
 from mesh.http.server import HttpServer, HttpStatistics, Shed
 from mesh.http.streams import BROKEN, ByteStream
@@ -81,8 +82,10 @@ class Ingress:
         self._shortcut = IngressFastPath(
             self.context.names, self.pool, self.balancer, self.budget, self.accounts, is_gateway=gateway is not None
         )
+        # The body limit depends on the app, so `ProxyRequest` applies it.
+        limits = replace(config.http, body_bytes_max=LENGTH_MAX, allows_raw_targets=True)
         self._server = HttpServer(
-            self.handle, config.http, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take, reserved=gateway
+            self.handle, limits, shed=shed, is_tight=is_tight, shortcut=self._shortcut.take, reserved=gateway
         )
 
     @property

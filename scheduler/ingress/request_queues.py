@@ -130,7 +130,7 @@ class Queue:
                 released.append(hold)
             elif hold.is_upload:
                 takes_upload = False
-            elif not hold.skips_any(now):
+            elif not hold.is_selective(now):
                 break  # no younger request can use a place that this one cannot
         for hold in released:
             del self.holds[hold]
@@ -175,8 +175,11 @@ class Hold:
     def skip(self, target: Target) -> None:
         self._skipped[target] = trio.current_time() + TRY_AGAIN_S
 
-    def skips_any(self, now: float) -> bool:
-        return bool(self._skipped_at(now))
+    def is_selective(self, now: float) -> bool:
+        """Check whether the request may leave a free place unused, because it skips a replica or stays on one."""
+        route = self._route()
+        is_sticky = route is not None and route.http is not None and route.http.sticky and bool(route.ready)
+        return is_sticky or bool(self._skipped_at(now))
 
     async def find(self) -> Target | None:
         """Return a replica that has room, after a wait if that is worthwhile. The caller must use it at once.

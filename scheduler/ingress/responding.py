@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import SAFE_METHODS
 from mesh.http.messages import Headers
-from mesh.http.relay import Outcome, RelayStatus
+from mesh.http.relay import Outcome, RelayLimits, RelayStatus
 from mesh.http.responses import problem
 from scheduler.ingress import front_page, waking_page
 from scheduler.ingress.context import IngressContext
 from scheduler.ingress.public_names import CHALLENGE_PATH
 from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import PATH_PREFIX, AppMatch, Redirect, host_name
+from scheduler.manifest.manifest import Http
 
 
 class IngressResponder:
@@ -23,9 +26,17 @@ class IngressResponder:
         self._request = exchange.request
         self._safe = exchange.request.method in SAFE_METHODS
         self._app = ""
+        self._http: Http | None = None  # the app's own settings, if it has any
         self._status = 0
         self._detail = ""
         self.end = End.SERVED
+
+    def _app_limits(self) -> RelayLimits:
+        """Return the node's timeouts, with the app's `http.timeout` in place of the time to respond."""
+        limits = self._context.config.relay
+        if self._http is None or not (timeout_s := self._http.timeout_s):
+            return limits
+        return replace(limits, answer_s=timeout_s, idle_s=max(limits.idle_s, timeout_s))
 
     async def _answer_challenge(self) -> bool:
         """Answer an ACME challenge of this mesh. Other tokens are left to the app, which may run its own client."""
@@ -50,7 +61,8 @@ class IngressResponder:
             case RelayStatus.BROKEN:
                 self._status, self.end = outcome.status, End.BROKEN
             case RelayStatus.TIMED_OUT:
-                await self._answer(End.TIMED_OUT, 504, f"{app} did not respond in time", "ingress.timeout")
+                hint = f"the limit is {self._app_limits().answer_s:g} s; raise `http.timeout` in app.yaml"
+                await self._answer(End.TIMED_OUT, 504, f"{app} did not respond in time", "ingress.timeout", hint=hint)
             case RelayStatus.NO_ANSWER:
                 hint = "" if self._safe else "the request may have been processed; check before you retry"
                 title = f"{app} closed the connection without responding"

@@ -14,7 +14,7 @@ from gossip.record import ReplicaReport
 from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.ingress.routes import ReportedReplicas, RouteTable, Scaling, build_routes
-from scheduler.manifest.manifest import AppKind, decode_manifest
+from scheduler.manifest.manifest import AppKind, Http, decode_manifest
 
 SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 """States in which a node's replicas may be asked; one that is down, left or away is not."""
@@ -109,7 +109,12 @@ class RouteWatcher:
             for name, app in state.apps.items()
             if (manifest := manifests.get((name, app.current))) and manifest.autoscale and manifest.kind is AppKind.WEB
         }
-        return build_routes(state.apps, state.assignments, nodes, workers, public, self._sleepers(), scaling)
+        http = {
+            name: manifest.http
+            for name, app in state.apps.items()
+            if (manifest := manifests.get((name, app.current))) and manifest.http != Http()
+        }
+        return build_routes(state.apps, state.assignments, nodes, workers, public, self._sleepers(), scaling, http)
 
     async def _listen(self, channel: trio.MemoryReceiveChannel[Any]) -> None:
         """Every message means the same, look again; many at once are looked at once."""

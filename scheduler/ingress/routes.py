@@ -17,6 +17,7 @@ from consensus.ledger.records import App, Assignment
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
+from scheduler.manifest.manifest import Http
 
 APP_NAME = re.compile(r"[a-z0-9-]{1,40}")
 PATH_PREFIX = b"/apps/"
@@ -62,6 +63,7 @@ class AppRoute:
     sleeping: tuple[NodeId, ...] = ()  # nodes that sleep, with a replica that is ready soon after they wake
     is_failing: bool = False  # it has replicas, and all of them keep ending
     scaling: Scaling | None = None
+    http: Http | None = None  # None unless the current release sets `sticky` or `http`
 
     @property
     def is_at_zero(self) -> bool:
@@ -98,6 +100,7 @@ def build_routes(
     public: Container[tuple[str, int]] = (),
     sleepers: Container[NodeId] = (),
     scaling: Mapping[str, Scaling] | None = None,
+    http: Mapping[str, Http] | None = None,
 ) -> RouteTable:
     """The table of this moment.
 
@@ -108,6 +111,7 @@ def build_routes(
             while a private app becomes public, its old replicas get no visitors.
         sleepers: The nodes that sleep while they are idle.
         scaling: The autoscaled apps that serve HTTP.
+        http: The apps that set `sticky` or `http`.
     """
     reports = {
         (report.replica_id, report.assignment_index, node_id): report
@@ -118,7 +122,7 @@ def build_routes(
     for assignment in assignments.values():
         if assignment.app in by_app and (assignment.app, assignment.release) not in workers:
             by_app[assignment.app].append(assignment)
-    route = partial(_route, nodes=nodes, reports=reports, sleepers=sleepers, scaling=scaling or {})
+    route = partial(_route, nodes=nodes, reports=reports, sleepers=sleepers, scaling=scaling or {}, http=http or {})
     return RouteTable(
         {name: route(name, placed, is_worker=(name, apps[name].current) in workers) for name, placed in by_app.items()},
         {
@@ -193,6 +197,7 @@ def _route(
     reports: Mapping[tuple[str, int, NodeId], ReplicaReport],
     sleepers: Container[NodeId],
     scaling: Mapping[str, Scaling],
+    http: Mapping[str, Http],
     *,
     is_worker: bool = False,
 ) -> AppRoute:
@@ -224,6 +229,7 @@ def _route(
         tuple(sorted(sleeping, key=lambda one: (one not in nodes, one))),
         is_failing=0 < failing == waiting and not ready and not suspected,
         scaling=scaling.get(name),
+        http=http.get(name),
     )
 
 

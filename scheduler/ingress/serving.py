@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import trio
@@ -17,11 +18,11 @@ from mesh.errors import FreecloudError
 from mesh.http.exchange import Exchange
 from mesh.http.forwarding import Address, upstream_head
 from mesh.http.messages import Framing, Headers, Via
-from mesh.http.relay import Outcome, RelayStatus, RequestBody, Upstream, relay
+from mesh.http.relay import Outcome, RelayLimits, RelayStatus, RequestBody, Upstream, relay
 from mesh.http.streams import BROKEN
 from mesh.http.ws_handshake import refused_handshake
 from mesh.names import NodeId
-from scheduler.ingress import waking_page
+from scheduler.ingress import sticky, waking_page
 from scheduler.ingress.context import HOLD_FIELD, WAKE_HOLD_S, IngressContext
 from scheduler.ingress.demand import Meter
 from scheduler.ingress.fast_path import NO_BODY, FastPathRequest, address_of, request_id_of
@@ -39,6 +40,8 @@ HEDGES_LEAVE = 10.0
 
 SENT_MAX = 3
 """So often is one request sent at most, whatever the reasons."""
+
+BODY_HINT = "raise `http.max_body` in app.yaml"
 
 
 class ProxyRequest(IngressResponder):
@@ -61,6 +64,7 @@ class ProxyRequest(IngressResponder):
         self._meter: Meter | None = None  # only an autoscaled app has one
         self._is_counted = False  # the meter counts it as waiting for a response
         self._hold: Hold | None = None
+        self._token: bytes | None = None  # the value of a sticky app's cookie, b"" if it is missing
 
     @property
     def _at(self) -> Target:
@@ -75,14 +79,28 @@ class ProxyRequest(IngressResponder):
     @property
     def _may_hedge(self) -> bool:
         request = self._request
+        if self._http is not None and (self._http.sticky or self._http.timeout_s):
+            return False  # a second replica would lack the session, or repeat work that is expected to be slow
         bare = self._safe and request.framing is Framing.NONE and not request.upgrade
         return bare and not self._hedged and self._may_send_again
 
     def _route(self) -> AppRoute | None:
-        return self._context.routes.apps.get(self._app)
+        """Return the app's route, with only the replica that the cookie names until that one has been tried."""
+        route = self._context.routes.apps.get(self._app)
+        if self._token and route is not None:
+            named = sticky.named_replica(self._token, (*route.ready, *route.suspected))
+            if named is not None and named not in self._tried:
+                return replace(route, ready=(named,), suspected=())
+        return route
 
     def _address(self, asked: AppMatch, target: Target) -> Address:
-        return address_of(asked.prefix, target.assignment_index)
+        address = address_of(asked.prefix, target.assignment_index)
+        if self._token is None or self._token == sticky.token_of(target):
+            return address
+        return replace(address, cookie=sticky.cookie_for(target, self._request, self._exchange.endpoints, asked.prefix))
+
+    def _relay_limits(self) -> RelayLimits:
+        return self._app_limits()
 
     def record(self) -> RequestRecord:
         """The request's account."""
@@ -135,6 +153,7 @@ class ProxyRequest(IngressResponder):
 
     async def _serve(self, asked: AppMatch) -> None:
         """Pass the request on, and count it as demand if the app is autoscaled."""
+        self._apply_settings()
         body = RequestBody(self._exchange)
         if body.small:
             await body.whole()  # a slow client holds no replica's place meanwhile
@@ -153,6 +172,20 @@ class ProxyRequest(IngressResponder):
                 self._count_as_waiting(False)
                 meter.refused += self.end is End.BUSY
                 meter.close()
+
+    def _apply_settings(self) -> None:
+        """Apply the app's `sticky` and `http` keys to this request.
+
+        Raises:
+            HttpRefused: The body is too large.
+        """
+        route = self._context.routes.apps.get(self._app)
+        http = self._http = route.http if route is not None else None
+        if http is not None and http.sticky:
+            self._token = sticky.token_in(self._request, self._app)
+        if self._request.framing is not Framing.NONE:
+            own_max = http.body_bytes_max if http is not None else 0
+            self._exchange.limit_body(own_max or self._context.config.http.body_bytes_max, BODY_HINT)
 
     def _count_as_waiting(self, is_waiting: bool) -> None:
         if self._meter is not None and is_waiting != self._is_counted:
@@ -294,7 +327,7 @@ class ProxyRequest(IngressResponder):
             return None
         try:
             address = self._address(asked, self._at)
-            limits = self._context.config.relay
+            limits = self._context.config.relay if self._http is None else self._relay_limits()
             self._outcome = await relay(self._exchange, upstream, body, address, limits, answers)
         except BaseException:
             await upstream.aclose()
@@ -375,7 +408,8 @@ class ProxyRequest(IngressResponder):
             hint = f"the request was not delivered; run `freecloud apps show {name}` to see its replicas"
             await self._answer(End.UNREACHABLE, 502, title, "ingress.unreachable", hint=hint, extra=again)
         elif candidates:
-            title = f"all replicas of {name} are busy"
+            is_named = self._token and sticky.named_replica(self._token, candidates)
+            title = f"this visitor's replica of {name} is busy" if is_named else f"all replicas of {name} are busy"
             hint = f"add replicas with `freecloud apps scale {name} --replicas N`"
             if route.scaling is not None:
                 hint = f"run `freecloud apps why {name}`, and raise `autoscale.max` if the app has reached it"

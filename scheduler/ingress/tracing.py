@@ -109,7 +109,7 @@ class TracedProxyRequest(ProxyRequest):
 
     def _address(self, asked: AppMatch, target: Target) -> Address:
         address = super()._address(asked, target)
-        return Address(address.prefix, (*address.extra, (HEADER, self._try_span(target).context.traceparent())))
+        return replace(address, extra=(*address.extra, (HEADER, self._try_span(target).context.traceparent())))
 
     async def _relay(self, upstream: Upstream | None, body: RequestBody, asked: AppMatch) -> Outcome | None:
         self._try_span(self._at)  # connecting is part of the try

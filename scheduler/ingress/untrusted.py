@@ -11,7 +11,7 @@ from dataclasses import replace
 import trio
 
 from mesh.http.forwarding import Address
-from mesh.http.relay import Outcome, RequestBody
+from mesh.http.relay import Outcome, RelayLimits, RequestBody
 from mesh.http.streams import ByteStream
 from mesh.http.visitors import VISITOR_FIELD
 from mesh.http.ws_handshake import refused_handshake
@@ -23,6 +23,7 @@ from scheduler.ingress.public_tunnels import PUBLIC_KIND
 from scheduler.ingress.request_log import End
 from scheduler.ingress.routes import AppMatch, AppRoute, Scaling, Target, find_app
 from scheduler.ingress.serving import ProxyRequest
+from scheduler.ingress.sticky import named_replica
 from scheduler.ingress.upstreams import TunnelOpener
 
 HOLD_S = WAKE_HOLD_S
@@ -85,7 +86,19 @@ class GatewayProxyRequest(ProxyRequest):
 
     def _route(self) -> AppRoute:
         route = super()._route() or AppRoute(self._app, (), (), 0)
-        return replace(route, suspected=self._context.routes.fallback)
+        fallback = self._context.routes.fallback
+        if self._token and named_replica(self._token, route.ready) is None:
+            # Only a trusted node knows the replicas elsewhere. The local ones are the last resort.
+            if untried := tuple(target for target in fallback if target not in self._tried):
+                return replace(route, ready=untried, suspected=())
+        elif self._token and not self._tried:
+            return route
+        return replace(route, suspected=fallback)
+
+    def _relay_limits(self) -> RelayLimits:
+        """Leave the app's timeout to a trusted node, which may first hold the request."""
+        limits = self._app_limits()
+        return limits if self._at.replica_id else replace(limits, answer_s=limits.answer_s + HOLD_S)
 
     def _address(self, asked: AppMatch, target: Target) -> Address:
         if target.replica_id:

@@ -44,7 +44,12 @@ def _with_app_kinds(plan: list[Any]) -> list[Any]:
     return [*plan, False, "", ".", False, [], False]
 
 
-@RUNTIME.message("runner.plan", version=5, upgrades={2: _with_app_kinds, 3: add_stop, 4: add_packages})
+def add_packages_and_timeout(plan: list[Any]) -> list[Any]:
+    """Upgrade the stored fields of a replica's plan from before `packages` and `http.timeout`."""
+    return [*add_packages(plan), 0.0]
+
+
+@RUNTIME.message("runner.plan", version=5, upgrades={2: _with_app_kinds, 3: add_stop, 4: add_packages_and_timeout})
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
     """All that is needed to run one replica, taken from its assignment, release and manifest; secrets by name only."""
@@ -74,6 +79,7 @@ class ReplicaPlan:
     fails_fast: bool = False  # see `Manifest.fails_fast`
     stop: Stop = field(default_factory=Stop)
     packages: Packages = field(default_factory=Packages)
+    request_timeout_s: float = 0.0  # `http.timeout`; a stopping replica waits at least this long for open requests
 
     @property
     def has_build(self) -> bool:
@@ -102,9 +108,9 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
         1: _with_start_s_max,
         2: _record_with_app_kinds,
         3: lambda fields: [add_stop(fields[0]), *fields[1:]],
-        4: lambda fields: [add_packages(fields[0]), *fields[1:]],
+        4: lambda fields: [add_packages_and_timeout(fields[0]), *fields[1:]],
     },
-    downgrades=dict.fromkeys((3, 4), lambda fields: [fields[0][:-1], *fields[1:]]),
+    downgrades={3: lambda fields: [fields[0][:-1], *fields[1:]], 4: lambda fields: [fields[0][:-2], *fields[1:]]},
 )
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:

@@ -134,5 +134,7 @@ class UntrustedGateway:
             routes |= {name: AppRoute(name, (), (), 0) for name in routes if self._apps.uses_database(name)}
         autoscaled = self._apps.orders.autoscaled if self._apps.orders else ()
         routes |= {name: replace(routes[name], scaling=AUTOSCALED) for name in autoscaled if name in routes}
+        http = self._apps.orders.http if self._apps.orders else ()
+        routes |= {name: replace(routes[name], http=settings) for name, settings in http if name in routes}
         self._ingress.set_routes(RouteTable(routes, routes, trusted))
         self._ingress.set_names(PublicNames({host: AppMatch(app.name, b"") for app in public for host in app.domains}))

@@ -17,7 +17,15 @@ from mesh.errors import DamagedError
 from mesh.names import NodeId
 from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import is_batch
-from scheduler.manifest.manifest import AUTOSCALE_LEVEL, PACKAGES_LEVEL, STOP_LEVEL, Manifest, Stop, decode_manifest
+from scheduler.manifest.manifest import (
+    AUTOSCALE_LEVEL,
+    PACKAGES_LEVEL,
+    STOP_LEVEL,
+    Http,
+    Manifest,
+    Stop,
+    decode_manifest,
+)
 from scheduler.planning.eviction import has_only_failed
 from scheduler.planning.trust import may_run
 
@@ -58,13 +66,19 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
         autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
     if member is None or member.feature_level < STOP_LEVEL:
         plans = [replace(plan, stop=Stop()) for plan in plans]
+    http = {app.name: own for app in public if (own := _current_manifest(state, app.name).http) != Http()}
     if member is None or member.feature_level < PACKAGES_LEVEL:
         plans = [plan for plan in plans if not plan.packages]  # assigned before the node was downgraded
+        plans = [replace(plan, request_timeout_s=0.0) for plan in plans]
+        # Such a gateway ignores these settings, so it passes the apps' requests to a trusted node, which applies them.
+        private += [plan.replica_id for plan in plans if plan.app in http and plan.replica_id not in private]
+        http = {}
     failed = tuple(sorted({plan.app for plan in plans if has_only_failed(state.apps[plan.app])}))
     if member is None or member.feature_level < FAILED_APPS_LEVEL:
         failed = ()
+    suffixes = tuple(wildcard_suffixes(state))
     return Orders(
-        tuple(plans), tuple(secrets), public, tuple(wildcard_suffixes(state)), tuple(private), autoscaled, failed
+        tuple(plans), tuple(secrets), public, suffixes, tuple(private), autoscaled, failed, tuple(http.items())
     )
 
 

@@ -14,8 +14,8 @@ from mesh.names import Role
 from mesh.rpc.server import CallType, Method
 from mesh.versioned import Codec, Limits
 from scheduler.bundles.transfer import BUNDLES, BundlePiece, FetchBundle
-from scheduler.manifest.manifest import add_packages, add_stop
-from scheduler.runtimes.messages import ReplicaPlan
+from scheduler.manifest.manifest import Http, add_stop
+from scheduler.runtimes.messages import ReplicaPlan, add_packages_and_timeout
 
 ORDERS_BYTES_MAX = 16 * 1024 * 1024
 PIECE_BYTES = 64 * 1024
@@ -40,9 +40,12 @@ class PublicApp:
         1: lambda fields: [*fields, []],
         2: lambda fields: [list(map(add_stop, fields[0])), *fields[1:]],
         3: lambda fields: [*fields, []],
-        4: lambda fields: [list(map(add_packages, fields[0])), *fields[1:]],
+        4: lambda fields: [list(map(add_packages_and_timeout, fields[0])), *fields[1:], []],
     },
-    downgrades=dict.fromkeys((2, 4), lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]]),
+    downgrades={
+        2: lambda fields: [[plan[:-1] for plan in fields[0]], *fields[1:]],
+        4: lambda fields: [[plan[:-2] for plan in fields[0]], *fields[1:-1]],
+    },
 )
 @dataclass(frozen=True, slots=True)
 class Orders:
@@ -55,9 +58,10 @@ class Orders:
     secrets: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)  # those that the replicas name
     public: tuple[PublicApp, ...] = ()
     suffixes: tuple[str, ...] = ()  # the mesh's wildcard suffixes
-    private_replicas: tuple[str, ...] = ()  # replicas whose own release is not public
+    private_replicas: tuple[str, ...] = ()  # replicas that the node's own ingress must not serve
     autoscaled: tuple[str, ...] = ()  # the public and ordered apps with `autoscale`, which needs feature level 18
     failed: tuple[str, ...] = ()  # the ordered apps whose deploys have all failed; needs `FAILED_APPS_LEVEL`
+    http: tuple[tuple[str, Http], ...] = ()  # the public apps that set `sticky` or `http`; needs feature level 23
 
 
 @DELIVERY.message("untrusted.orders-version")

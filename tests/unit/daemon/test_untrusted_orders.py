@@ -17,7 +17,7 @@ from daemon.edge.untrusted.remote_apps import FETCHES_MAX, RemoteApps
 from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
-from scheduler.manifest.manifest import AUTOSCALE_LEVEL, STOP_LEVEL, Autoscaling, Manifest, Stop
+from scheduler.manifest.manifest import AUTOSCALE_LEVEL, PACKAGES_LEVEL, STOP_LEVEL, Autoscaling, Http, Manifest, Stop
 from tests.unit.daemon.untrusted_mesh import HOSTED, PLAIN, TRUSTED, assign, decrypt, set_secrets, three_members
 
 SHOP = Manifest("shop", "serve", secrets=("KEY", "database:shop"), hosted=True)
@@ -92,6 +92,18 @@ def test_stop_is_sent_only_to_a_node_that_can_read_it(level: int, form: tuple[in
     _, version, ([plan], *_) = msgpack.unpackb(encoded)
     assert (version, len(plan)) == form
     assert ORDERS.decode(encoded, Orders).replicas[0].stop == stop
+
+
+@pytest.mark.parametrize("is_current", [False, True])
+def test_a_gateway_that_cannot_read_http_settings_leaves_the_app_to_trusted_nodes(is_current: bool):
+    state, http = three_members(), Http(True, 300.0, 1 << 31)
+    replica = assign(state, replace(OPEN, public=True, http=http), PLAIN)
+    state._facts.members[PLAIN] = replace(state.members[PLAIN], feature_level=PACKAGES_LEVEL - (not is_current))
+    encoded = ORDERS.encode_oldest(orders_for(state, PLAIN, decrypt))
+    orders = ORDERS.decode(encoded, Orders)
+    assert (msgpack.unpackb(encoded)[1] == 5) == is_current
+    expected = ((("open", http),), 300.0, ()) if is_current else ((), 0.0, (replica.replica_id,))
+    assert (orders.http, orders.replicas[0].request_timeout_s, orders.private_replicas) == expected
 
 
 def test_the_highest_epoch_and_index_win():

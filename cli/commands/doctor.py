@@ -37,7 +37,7 @@ DESCRIPTORS_MIN = 1024
 CONNECT_S = 2.0
 BUBBLEWRAP_S = 10.0
 LOOPBACK = ("127.", "localhost", "[::1]")
-PASSABLE = ("apps", "builds", "venvs")
+PASSABLE = ("apps", "builds", "packages", "venvs")
 """Folders of the state directory that apps' users pass through without listing them."""
 
 SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")

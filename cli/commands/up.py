@@ -32,7 +32,7 @@ FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
-    *("public_url", "stun", "webrtc", "discovery", "timing", "peers"),
+    *("public_url", "stun", "webrtc", "discovery", "timing", "package_mirror", "peers"),
 )
 
 
@@ -129,6 +129,9 @@ def _configure_api(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--discovery", metavar="MODE", help="find moved nodes on the LAN: mdns (default) or none")
     group.add_argument(
         "--timing", metavar="PROFILE", help="failure timeouts: default, or patient for slow machines and distant links"
+    )
+    group.add_argument(
+        "--package-mirror", metavar="URL", help="mirror of conda-forge for apps' packages, or none to download nothing"
     )
 
 

@@ -51,6 +51,7 @@ from consensus.ledger.ledger_facts import (
     to_snapshot,
 )
 from consensus.ledger.ledger_hosted import HostedState
+from consensus.ledger.ledger_packages import PackagesState
 from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
@@ -102,6 +103,7 @@ class LedgerState:
         self.hosted_part = HostedState(lambda: self._facts)
         self.hosted = self.hosted_part.nodes
         """The active members that run in a provider's container."""
+        self.packages = PackagesState(lambda: self._facts)
         self.sites = SitesState(lambda: self._facts)
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
@@ -118,6 +120,7 @@ class LedgerState:
             self.services,
             self.sleep,
             self.sites,
+            self.packages,
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from daemon.apps.domains.service import Domains
+from daemon.apps.packages.locks import Locks
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
@@ -60,6 +61,7 @@ class Services(NodeCore):
     bundles: BundleStore
     bundle_exchange: BundleExchange
     scheduler: Scheduler
+    package_locks: Locks
     runner: Runner
     logs: AppLogs
     app_databases: AppDatabases

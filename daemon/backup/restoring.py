@@ -13,6 +13,7 @@ from typing import Any
 
 from consensus.ledger.ledger_domains import AddDomain, for_domains
 from consensus.ledger.ledger_entries import NO_SECRET, PutApiToken, PutSecret
+from consensus.ledger.ledger_packages import LOCKS, PackageLock, PutLock, for_packages
 from consensus.ledger.ledger_sites import PutSite, SiteRecord, for_sites
 from consensus.ledger.ledger_vault import RestoreVault, for_vault
 from consensus.ledger.records import ApiToken
@@ -158,6 +159,12 @@ async def _domain(context: RestoreContext, fields: Fields) -> list[str]:
     return []
 
 
+async def _package_lock(context: RestoreContext, fields: Fields) -> list[str]:
+    lock = LOCKS.decode(base64.b64decode(fields["lock"], validate=True), PackageLock)
+    await commit(context.core, for_packages(PutLock(lock)))
+    return []
+
+
 async def _site(context: RestoreContext, fields: Fields) -> list[str]:
     site = SiteRecord(**fields)
     if (site.app, site.provider) not in context.core.ledger.state.sites.records:
@@ -234,6 +241,7 @@ STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]],
     ),
     "secret": (_secret, _all(name="string", value="string", updated_ms="integer")),
     "bucket_settings": (_bucket_settings, _all(bucket="string", settings="string")),
+    "package_lock": (_package_lock, _all(lock="string")),
     "release": (releases.restore_release, _all(app="object", release="object")),
     "domain": (_domain, _all(name="string", app="string", by_command="boolean")),
     "site": (_site, _all(**_SITE)),

@@ -10,9 +10,11 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+from consensus.ledger.ledger_packages import LOCKS
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release
 from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
+from daemon.apps.packages.locks import used_locks
 from daemon.backup.secret_kinds import SCHEDULE, Treatment, treatment_of
 from daemon.cluster.core import NodeCore
 from daemon.cluster.leader_wait import change_deadline
@@ -45,6 +47,7 @@ async def read_section(core: NodeCore, files: Files, instances: Instances, secti
     records = [
         *_secrets(core, Treatment.BEFORE_APPS),
         *_public_buckets(core),
+        *_package_locks(state),
         *(("app", _app(state, app)) for _, app in sorted(state.apps.items())),
         *_domains(state),
         *_secrets(core, Treatment.AFTER_APPS),
@@ -149,6 +152,11 @@ def _domains(state: LedgerState) -> Iterator[Record]:
         record = state.domains.records.get(name)
         by_command = record is not None and record.app == app and record.by_command
         yield "domain", {"name": name, "app": app, "by_command": by_command}
+
+
+def _package_locks(state: LedgerState) -> Iterator[Record]:
+    for lock in used_locks(state):
+        yield "package_lock", {"lock": _text(LOCKS.encode(lock))}
 
 
 def _sites(state: LedgerState) -> Iterator[Record]:

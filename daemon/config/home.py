@@ -18,6 +18,7 @@ HOME/
   apps/ logs/        local app replicas and their output
   metrics/           48 hours of this node's metrics, one file per hour
   builds/ venvs/     apps' build results, download caches and Python environments
+  packages/          runtimes and tools from conda-forge
   run/daemon.sock    the API socket for the local owner (0600, peer credentials)
   sql/               the SQL socket for the local owner, under the name that PostgreSQL clients expect
   ports.json         the ports in use, kept across restarts

@@ -1,4 +1,4 @@
-"""A node's settings for reaching other networks: its public URL, WebRTC, discovery on the LAN and timing.
+"""A node's settings for reaching other networks: its public URL, WebRTC, LAN discovery, timing and package mirror.
 
 Like the node's addresses, a value given by flag or environment variable is saved for later starts. The value `off`
 clears a saved setting.
@@ -6,7 +6,9 @@ clears a saved setting.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from dataclasses import field
 from pathlib import Path
 
 from daemon.config.remembered import OFF, given_values, read_remembered, to_remember, write_remembered
@@ -15,12 +17,15 @@ from mesh.errors import UsageError
 from mesh.security.validation import check_address, is_host
 from mesh.transports.address import parse_public_url
 
-NETWORK_SETTINGS = ("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing")
+NETWORK_SETTINGS = ("public_url", "trusted_proxies", "stun", "webrtc", "discovery", "timing", "package_mirror")
 REMEMBERED = "network.json"
 
 STUN_PORT = 3478
 SWITCHES = {"webrtc": "auto", "discovery": "mdns"}
 """The settings that are either on, with this value, or `none`."""
+
+NO_MIRROR = "none"
+"""The value of `package_mirror` that turns downloads from conda-forge off."""
 
 TIMING_NAMES = ("default", "patient")
 """The profiles of `consensus.timing`, which commands and untrusted nodes do not import."""
@@ -34,7 +39,8 @@ class NetworkSettings:
     webrtc: bool = True
     mdns: bool = True
     timing: str = "default"
-    remembered: tuple[tuple[str, str], ...] = ()
+    package_mirror: str = field(default="", repr=False)  # a channel's URL, `NO_MIRROR`, or "" for conda-forge itself
+    remembered: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
 
 def load_network_settings(
@@ -47,7 +53,7 @@ def load_network_settings(
     """
     given = given_values(NETWORK_SETTINGS, flags, environment, paths=())
     stored = read_remembered(
-        home / REMEMBERED, NETWORK_SETTINGS, "public_url, trusted_proxies, stun, webrtc, discovery and timing"
+        home / REMEMBERED, NETWORK_SETTINGS, f"{', '.join(NETWORK_SETTINGS[:-1])} and {NETWORK_SETTINGS[-1]}"
     )
     remembered = {name: value for name, value in stored.items() if name not in toml} | given
     remembered |= {name: "none" for name in SWITCHES if remembered.get(name) == OFF}  # `off` must not clear these
@@ -62,6 +68,7 @@ def load_network_settings(
         webrtc=_is_on("webrtc", values.get("webrtc", "")),
         mdns=_is_on("discovery", values.get("discovery", "")),
         timing=_timing(values.get("timing", "")),
+        package_mirror=_package_mirror(values.get("package_mirror", "")),
         remembered=to_remember(remembered),
     )
 
@@ -82,6 +89,15 @@ def _timing(value: object) -> str:
     if value not in TIMING_NAMES:
         raise UsageError(f"invalid timing setting {str(value)[:80]!r}", hint=f"use {' or '.join(TIMING_NAMES)}")
     return str(value)
+
+
+def _package_mirror(value: object) -> str:
+    if value in ("", OFF, NO_MIRROR, False):
+        return "" if value in ("", OFF) else NO_MIRROR
+    if not re.fullmatch(r"(https?://[^/\s]|file:///)[^\s?#]{0,1000}", str(value)):
+        hint = "give the URL of a mirror of conda-forge, which has the folders linux-64 and noarch, or `none`"
+        raise UsageError("invalid package_mirror setting", why="it is not an http, https or file URL", hint=hint)
+    return str(value).rstrip("/") + "/"
 
 
 def _stun(text: str) -> str:

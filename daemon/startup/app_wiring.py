@@ -15,6 +15,9 @@ from daemon.api.app import Api
 from daemon.api.services import Services
 from daemon.apps.autoscaling.service import AutoscalingService
 from daemon.apps.domains.service import Domains
+from daemon.apps.packages.channel import Channel
+from daemon.apps.packages.locks import FETCH_LOCK, Locks
+from daemon.apps.packages.source import package_source
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -29,6 +32,7 @@ from daemon.config.tls import ApiTls
 from daemon.edge.gateway.settings import gateway_notices
 from daemon.edge.gateway.trusted import make_ingress
 from daemon.edge.sleep.service import SleepService
+from daemon.edge.untrusted.order_contents import permitted_replicas
 from daemon.edge.untrusted.peers import UntrustedPeers
 from daemon.edge.untrusted.remote_apps import RemoteApps
 from daemon.files.cdn.service import Cdn
@@ -237,7 +241,10 @@ class AppServices:
         self._app_databases = AppDatabases(
             mesh.ledger, mesh.secrets, mesh.home.sql_socket, here(mesh.listeners.addresses["sql"])
         )
-        self._runner = self._make_runner()
+        channel = Channel(folders_under(mesh.home.root).packages, mesh.config.network.package_mirror)
+        self._locks = Locks(mesh.ledger, channel, lambda node_id: permitted_replicas(mesh.ledger.state, node_id))
+        mesh.server.register(FETCH_LOCK, self._locks.serve)
+        self._runner = self._make_runner(channel)
         self._logs = AppLogs(mesh.home.logs, mesh.peers, self._living, lambda: mesh.ledger.state)
         self._logs.register(mesh.server)
         self._exec = AppExec(self._runner.replica, mesh.peers)
@@ -265,7 +272,7 @@ class AppServices:
         )
         mesh.refusals.ask_reached(self._sleep.limits_reached)
 
-    def _make_runner(self) -> Runner:
+    def _make_runner(self, channel: Channel) -> Runner:
         mesh, groups = self._mesh, self._confinement.groups
         member = mesh.ledger.state.members.get(self._me)
         zone = mesh.config.zone or (member.zone if member else "")
@@ -285,6 +292,7 @@ class AppServices:
             on_change=self._apps_changed,
             rng=mesh.rng,
             wait_idle=self._local.wait_idle,
+            packages=package_source(lambda: (channel, self._locks.for_plan)),
         )
 
     def _make_ingress(self) -> None:
@@ -456,6 +464,7 @@ class AppServices:
     def _make_services(self, mesh: MeshComponents) -> Services:
         return Services(
             **{each.name: getattr(self._core, each.name) for each in fields(NodeCore)},
+            package_locks=self._locks,
             gossip=mesh.gossip,
             address_book=mesh.address_book,
             own_record=self._own,

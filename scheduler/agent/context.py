@@ -17,6 +17,7 @@ from scheduler.agent import replica_files
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
 from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
+from scheduler.builds.toolchain import Toolchain, load_toolchain
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING
 from scheduler.runtimes.command import shell_command
@@ -66,6 +67,7 @@ class Prepared:
     venv: Path | None
     command: tuple[str, ...]
     readable: tuple[Path, ...]
+    tools: Toolchain
 
 
 async def prepare(
@@ -91,7 +93,7 @@ async def prepare(
 
     await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
     built = Built(plan.app, key="")
-    if plan.install or plan.build:
+    if plan.has_build:
         built = await around.builder.provide(plan, folder, fetch, on_stage)
     elif await trio.to_thread.run_sync(replica_files.clear_unfinished, folder):
         on_stage(FETCHING)
@@ -102,14 +104,16 @@ async def prepare(
 
 def _add_programs(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder, built: Built) -> Prepared:
     """Give the replica the programs that lie outside its source and the system's directories."""
+    tools = load_toolchain(around.folders.packages, built.packages)
     node = replica_files.node_for(plan, around.sandbox, around.folders.apps.parent)
     node.link(folder.programs)
     venv = around.folders.venvs / built.venv if built.venv else None
-    command, readable = shell_command(plan.command), (*node.readable, *([venv] if venv is not None else []))
+    command = tools.activated(shell_command(plan.command))
+    readable = (*node.readable, *tools.readable, *([venv] if venv is not None else []))
     if plan.runtime == STATIC:
         command, server = _static_server(plan, folder, around.sandbox)
         readable += server
-    return Prepared(built, venv, command, readable)
+    return Prepared(built, venv, command, readable, tools)
 
 
 def _static_server(
@@ -149,6 +153,7 @@ async def make_launch(
             port=port,
             built=prepared.built,
             venv=prepared.venv,
+            tools=prepared.tools,
             secret_values=secret_values,
             secrets_folder=secrets_folder,
             private_tmp=private_tmp,

@@ -174,7 +174,7 @@ class Replica:
         launch = replace(
             own,
             group=f"{plan.replica_id}-{run_folder.name}",
-            command=command,
+            command=prepared.tools.activated(command),
             run_folder=run_folder,
             log=log,
             stdio=stdio,

@@ -24,6 +24,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, find_node, has_system_program
+from scheduler.builds.toolchain import Toolchain
 from scheduler.runtimes.messages import RUNTIME, ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.sandbox import Sandbox
 
@@ -44,6 +45,10 @@ class RunnerFolders:
     def builds(self) -> Path:
         return self.venvs.with_name("builds")
 
+    @property
+    def packages(self) -> Path:
+        return self.venvs.with_name("packages")
+
 
 @dataclass(frozen=True, slots=True)
 class Built:
@@ -60,6 +65,7 @@ class Built:
     programs: tuple[str, ...] = ()  # for PATH
     added_bytes: int = 0  # what the install and the build added to the source
     added_files: int = 0
+    packages: str = ""  # name of its conda-forge environment; "": it has none
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,6 +275,7 @@ def environment_of(
     port: int,
     built: Built,
     venv: Path | None,
+    tools: Toolchain,
     secret_values: Mapping[str, str],
     secrets_folder: Path | None,
     private_tmp: bool,
@@ -276,11 +283,12 @@ def environment_of(
 ) -> dict[str, str]:
     """The app's environment: ours first, then the manifest's, then secrets, then what nobody may override."""
     path = [venv / "bin"] if venv is not None else []
-    path += [*(folder.work / programs for programs in built.programs), folder.programs]
+    path += [*(folder.work / programs for programs in built.programs), *tools.path, folder.programs]
     environment = {
         **default_environment(folder.work, Path("/tmp") if private_tmp else folder.tmp),  # noqa: S108 - its own
         "PATH": ":".join([*map(str, path), *SYSTEM_PATH]),
         **({"NODE_ENV": "production"} if plan.installs_node else {}),
+        **dict(tools.variables),
         **dict(plan.environment),
         **{name: value for name, value in secret_values.items() if "\0" not in value},  # that one has its file
         **node,

@@ -35,6 +35,7 @@ from scheduler.agent.one_off_runner import OneOffRunner
 from scheduler.agent.replica import DRAIN_S, Replica
 from scheduler.agent.replica_files import ReplicaFolder, RunnerFolders
 from scheduler.builds.builder import Builder
+from scheduler.builds.toolchain import PackageSource
 from scheduler.runtimes.logs import prune_logs
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
@@ -82,6 +83,7 @@ class Runner:
         wait_idle: Waits until no request that this node relays is in flight to a replica.
         on_change: Called after every change of `reports()`; must be quick.
         rng: Chooses ports and jitter.
+        packages: Installs the packages of apps. Without it, an app that names packages cannot start.
     """
 
     def __init__(
@@ -98,6 +100,7 @@ class Runner:
         on_change: Callable[[], None],
         rng: random.Random,
         wait_idle: Callable[[str], Awaitable[None]] | None = None,
+        packages: PackageSource | None = None,
     ) -> None:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
@@ -121,7 +124,7 @@ class Runner:
             sandbox=sandbox,
             folders=folders,
             bundles=bundles,
-            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets),
+            builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, packages),
             open_secrets=open_secrets,
             retry_facts=source.retry_facts,
             entitled=self._entitlement.since,

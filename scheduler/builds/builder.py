@@ -19,6 +19,7 @@ from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, write_built
 from scheduler.builds import store
 from scheduler.builds.store import AppBuilds
+from scheduler.builds.toolchain import PackageSource, Toolchain, load_toolchain
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
@@ -42,6 +43,15 @@ class _BuildLock:
     failure: tuple[str, FailedError] | None = None  # the last one, with its key
 
 
+@dataclass(slots=True)
+class _Inputs:
+    """What a build gets besides its plan, and the key that names its result."""
+
+    key: str
+    secret_values: Mapping[str, str]
+    tools: Toolchain
+
+
 class Builder:
     """Runs apps' dependency installs and build commands on this node, and caches the results for their replicas."""
 
@@ -52,7 +62,9 @@ class Builder:
         sandbox: Sandbox,
         allowance: NodeAppLimits,
         open_secrets: OpenSecrets,
+        packages: PackageSource | None = None,
     ) -> None:
+        self._packages = packages
         self._folders = folders
         self._runtime = runtime
         self._sandbox = sandbox
@@ -81,8 +93,8 @@ class Builder:
         async with self._pruning:
             self._busy[plan.app] += 1
         try:
-            secret_values, key = await self._inputs(plan)
-            built = await self._result(plan, key) or await self._build_once(plan, key, secret_values, fetch, on_stage)
+            inputs = await self._inputs(plan)
+            built = await self._result(plan, inputs.key) or await self._build_once(plan, inputs, fetch, on_stage)
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             return built
         finally:
@@ -126,27 +138,39 @@ class Builder:
         venv = store.older_venv(folder.requirements, plan.bundle, self._folders, interpreter)
         return None if venv is None else Built(plan.app, "", venv.name, str(interpreter))
 
-    async def _inputs(self, plan: ReplicaPlan) -> tuple[dict[str, str], str]:
-        """Return the secrets for a build, and its key."""
+    async def _inputs(self, plan: ReplicaPlan) -> _Inputs:
+        tools = await self._toolchain(plan) if plan.packages else Toolchain()
         own = tuple(name for name in plan.secrets if not name.startswith((DATABASE, BUCKET_KEY)))
         values = dict(await self._open_secrets(own)) if own else {}
         interpreter = str(self._sandbox.interpreter.path)
-        key = store.digest(plan.bundle, plan.install, plan.build, plan.environment, sorted(values.items()), interpreter)
+        named = plan.bundle, plan.install, plan.build, plan.environment, sorted(values.items()), interpreter
+        key = store.digest(*named, *filter(None, [tools.name]))
         # Settings modules expect DATABASE_URL and the bucket's variables to be set. They do not affect the result.
         if plan.build and (given := tuple(name for name in plan.secrets if name not in own)):
             values |= await self._open_secrets(given)
-        return values, key
+        return _Inputs(key, values, tools)
+
+    async def _toolchain(self, plan: ReplicaPlan) -> Toolchain:
+        from scheduler.builds.output import BuildLog
+        from scheduler.builds.own_versions import own_versions
+
+        if self._packages is None:
+            raise FailedError("this node cannot install packages")
+        own = await trio.to_thread.run_sync(own_versions, plan, self._sandbox, self._folders.apps.parent)
+        with closing(BuildLog(log_path(self._folders.logs, plan.app, plan.replica_id), self._allowance)) as log:
+            name = await self._packages(plan, own, log)
+        return await trio.to_thread.run_sync(load_toolchain, self._folders.packages, name)
 
     async def _result(self, plan: ReplicaPlan, key: str) -> Built | None:
         result = AppBuilds(self._folders, plan.app).results / key
         return await trio.to_thread.run_sync(store.usable_build, result, self._folders, self._sandbox.interpreter.path)
 
     async def _build_once(
-        self, plan: ReplicaPlan, key: str, values: Mapping[str, str], fetch: Fetch, on_stage: Callable[[str], None]
+        self, plan: ReplicaPlan, inputs: _Inputs, fetch: Fetch, on_stage: Callable[[str], None]
     ) -> Built:
         """Build, unless another caller does so meanwhile; then return its result or raise its error."""
         turns = self._turns.setdefault(plan.app, _BuildLock())
-        earlier = turns.failure
+        earlier, key = turns.failure, inputs.key
         async with turns.lock:
             if (built := await self._result(plan, key)) is not None:
                 return built
@@ -160,22 +184,22 @@ class Builder:
             on_stage(INSTALLING)
             try:
                 async with self._slots:
-                    return await self._build(plan, builds, key, values)
+                    return await self._build(plan, builds, inputs)
             except FailedError as error:
                 if error.stable_code == BUILD_FAILED:
                     turns.failure = (key, error)
                 raise
 
-    async def _build(self, plan: ReplicaPlan, builds: AppBuilds, key: str, values: Mapping[str, str]) -> Built:
+    async def _build(self, plan: ReplicaPlan, builds: AppBuilds, inputs: _Inputs) -> Built:
         from scheduler.builds.output import BuildLog
         from scheduler.builds.steps import run_steps
         from scheduler.builds.workspace import Workspace
 
         path = log_path(self._folders.logs, plan.app, plan.replica_id)
         with closing(BuildLog(path, self._allowance)) as log:
-            source = builds.source(key)
-            workspace = Workspace(plan, builds, source, self._runtime, self._sandbox, self._allowance, log, values)
-            return await run_steps(workspace, key)
+            source, node = builds.source(inputs.key), (self._runtime, self._sandbox, self._allowance)
+            workspace = Workspace(plan, builds, source, *node, log, inputs.secret_values, inputs.tools)
+            return await run_steps(workspace, inputs.key)
 
     def _copy(self, plan: ReplicaPlan, built: Built, folder: ReplicaFolder) -> None:
         """Record the build in the folder, and copy the source unless the replica has its own already."""

@@ -60,7 +60,12 @@ async def install_node(workspace: Workspace) -> None:
     install, builds = workspace.plan.install, workspace.builds
     project = await trio.to_thread.run_sync(read_node_project, workspace.source, install)
     for name in ("node", project.manager):
-        if name not in dict(workspace.node.programs) and not has_system_program(name, workspace.sandbox.rung):
+        is_packaged = any((folder / name).exists() for folder in workspace.tools.path)
+        if (
+            not is_packaged
+            and name not in dict(workspace.node.programs)
+            and not has_system_program(name, workspace.sandbox.rung)
+        ):
             alternative = ", or deploy with a package-lock.json" if name in ("yarn", "pnpm") else ""
             needed_by = project.lock if alternative else install
             raise build_error(

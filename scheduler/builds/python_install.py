@@ -134,12 +134,13 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
         key: The build's key, which names a private environment. The caller seals that one after the build.
         with_pip: Make a private environment that has pip in it.
     """
-    python = str(workspace.sandbox.interpreter.path)
+    python = str(workspace.python)
     wanted = await trio.to_thread.run_sync(read_requirements, workspace.source, install) if install else Requirements()
     variables = workspace.install_variables(*wanted.texts)
     variables = {name: value for name, value in variables.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     named = set(re.findall(r"\$\{(\w+)", "".join(wanted.texts)))
     relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
+    relevant += [("packages", workspace.tools.name)] if workspace.tools.name else []  # extensions may link to them
     is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
     venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
     if older := await trio.to_thread.run_sync(_older_environment, workspace, install):
@@ -166,7 +167,7 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
 def _older_environment(workspace: Workspace, install: str) -> Path | None:
     """Return the environment that a version without builds made, so that an upgrade installs nothing again."""
     plan, interpreter = workspace.plan, workspace.sandbox.interpreter.path
-    if plan.build:
+    if plan.build or workspace.tools.name:
         return None
     return older_venv(workspace.source / install, plan.bundle, workspace.builds.folders, interpreter)
 

@@ -72,7 +72,8 @@ def _describe(workspace: Workspace, python: PythonEnvironment | None, key: str) 
         app=plan.app,
         key=key,
         venv=python.venv.name if python else "",
-        interpreter=str(workspace.sandbox.interpreter.path),
+        interpreter=str(workspace.python),
+        packages=workspace.tools.name,
         import_path=python.import_path if python else (),
         programs=tuple(dict.fromkeys(programs)),
     )

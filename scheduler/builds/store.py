@@ -7,7 +7,8 @@
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
     venvs/KEY/                          the same, made by a version that shared them between apps
 
-Apps share nothing here, so one app's install scripts cannot affect another app.
+Apps share only the read-only environments of `scheduler.builds.toolchain`, so one app's install scripts cannot
+affect another app.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ import os
 import secrets
 import stat
 import time
-from collections.abc import Container, Iterator
+from collections.abc import Collection, Container, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from mesh.dataclass import dataclass
 from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, RunnerFolders, read_built
+from scheduler.builds.toolchain import INDEX_CACHE, SCRATCH, is_installed, load_toolchain
 
 MARK = ".complete"
 TRASH = ".trash"
@@ -38,6 +40,9 @@ UNUSED_S_MAX = 45 * 24 * 3600
 """Longer than a month, so that a monthly cron job finds its build."""
 
 REFRESH_S = 24 * 3600
+
+UNUSED_PACKAGES_S_MAX = 24 * 3600
+"""Packages that no build uses are kept for the next attempt after a failed one."""
 
 CACHE_BYTES_MAX = 1 << 30
 ALL_CACHES_BYTES_MAX = 4 << 30
@@ -118,6 +123,9 @@ def usable_build(folder: Path, folders: RunnerFolders, interpreter: Path) -> Bui
     built = read_built(folder)
     if built is None:
         return None
+    if built.packages and not is_installed(folders.packages / built.packages):
+        return None
+    interpreter = load_toolchain(folders.packages, built.packages).python or interpreter
     if built.venv and not (built.interpreter == str(interpreter) and venv_is_ready(folders.venvs / built.venv)):
         return None
     os.utime(folder)
@@ -138,7 +146,7 @@ def older_venv(requirements: Path, bundle: str, folders: RunnerFolders, interpre
     return None
 
 
-def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Container[str]) -> None:
+def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Collection[str]) -> None:
     """Move everything that is not needed into the trash directory, which is much faster than deleting it.
 
     Args:
@@ -152,6 +160,17 @@ def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Container
         trash.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.chmod(0o700)  # moving a directory needs write access to it
         path.rename(trash / secrets.token_hex(8))
+
+
+def _unused_packages(folders: RunnerFolders, needed: Container[str], *, is_busy: bool) -> Iterator[Path]:
+    """Yield old environments that no build uses, an old index, and the remains of interrupted installs."""
+    for path in () if is_busy else folders.packages.glob("*"):
+        if path.name == INDEX_CACHE:
+            yield from filter(_is_expired, [path])
+        elif path.name.startswith(SCRATCH) or (
+            path.name not in needed and time.time() - path.lstat().st_mtime >= UNUSED_PACKAGES_S_MAX
+        ):
+            yield path
 
 
 def _mark_used(folders: RunnerFolders, replicas: list[Path]) -> None:
@@ -170,7 +189,9 @@ def _mark_used(folders: RunnerFolders, replicas: list[Path]) -> None:
                 os.utime(path)
 
 
-def _unused(folders: RunnerFolders, replicas: list[Path], apps: Container[str], busy: Container[str]) -> Iterator[Path]:
+def _unused(
+    folders: RunnerFolders, replicas: list[Path], apps: Container[str], busy: Collection[str]
+) -> Iterator[Path]:
     needed = [built for built in map(read_built, replicas) if built is not None]
     in_use = {(built.app, built.key) for built in needed}
     idle = [AppBuilds(folders, path.name) for path in folders.builds.glob("[!.]*") if path.name not in busy]
@@ -188,6 +209,7 @@ def _unused(folders: RunnerFolders, replicas: list[Path], apps: Container[str], 
         if builds.scratch.exists():
             yield builds.scratch
     yield from _caches_over_limit([builds for builds in idle if builds.app in apps])
+    yield from _unused_packages(folders, {built.packages for built in needed}, is_busy=bool(busy))
     by_app: dict[str, list[Path]] = {}
     for path in folders.venvs.glob("*"):
         by_app.setdefault(path.name.rpartition(".")[0], []).append(path)

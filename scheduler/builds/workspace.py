@@ -20,6 +20,7 @@ from scheduler.builds.output import BuildLog, failure_cause
 from scheduler.builds.owner_settings import OwnerSettings
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation
 from scheduler.builds.store import AppBuilds
+from scheduler.builds.toolchain import Toolchain
 from scheduler.runtimes.capacity import node_capacity
 from scheduler.runtimes.logs import LogPosition, read_on
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
@@ -90,6 +91,7 @@ class Workspace:
     Args:
         source: The unpacked source, which the steps change in place.
         secret_values: The app's secrets by name.
+        tools: The app's packages from conda-forge.
     """
 
     plan: ReplicaPlan
@@ -100,6 +102,7 @@ class Workspace:
     allowance: NodeAppLimits
     log: BuildLog
     secret_values: Mapping[str, str]
+    tools: Toolchain = field(default_factory=Toolchain)
     node: NodeInstallation = field(init=False)
     _settings: OwnerSettings = field(init=False)
 
@@ -107,6 +110,11 @@ class Workspace:
     def owner(self) -> int | None:
         """The build's user. It is the same for every build of the app, because it owns the app's cache."""
         return self.sandbox.owner_of(self._name)
+
+    @property
+    def python(self) -> Path:
+        """The app's interpreter."""
+        return self.tools.python or self.sandbox.interpreter.path
 
     @property
     def tmp(self) -> Path:
@@ -199,7 +207,8 @@ class Workspace:
     def _environment(self, variables: Mapping[str, str], path: Sequence[Path]) -> dict[str, str]:
         environment = {
             **default_environment(self.source, self.tmp),
-            "PATH": ":".join([*map(str, path), str(self.programs), *SYSTEM_PATH]),
+            "PATH": ":".join([*map(str, (*path, *self.tools.path, self.programs)), *SYSTEM_PATH]),
+            **dict(self.tools.variables),
         }
         caches = {name: str(self.builds.cache / folder) for name, folder in CACHES.items()}
         for layer in (self._settings.environment, NON_INTERACTIVE | caches, variables):
@@ -214,17 +223,17 @@ class Workspace:
     ) -> Launch:
         half_of_machine = node_capacity().memory_bytes // 2 >> 20 << 20
         memory = max(MEMORY_BYTES_MIN, min(MEMORY_BYTES, half_of_machine))
-        settings = self._settings
+        settings, runtimes = self._settings, (*self.node.readable, *self.tools.readable)
         return Launch(
             replica_id=self._name,
             run_id=secrets.token_hex(8),
             group=f"build.{self.plan.app}",
-            command=tuple(command),
+            command=self.tools.activated(command),
             environment=environment,
             work=self.source,
             run_folder=self.builds.run,
             log=self.builds.run / "output.log",
-            readable=(self.programs, settings.folder, *self.node.readable, *settings.readable, *readable),
+            readable=(self.programs, settings.folder, *runtimes, *settings.readable, *readable),
             writable=(self.tmp, self.builds.cache, *writable),
             secrets_folder=None,
             limits=ResourceLimits(

@@ -235,8 +235,11 @@ class Sandbox:
             roots = [Path(folder).resolve() for folder in tmpfs]
             return [path for path in paths if _is_below(path, [*tmpfs, *roots]) and Path(path).exists()]
 
-        files = self._own_etc_files(launch)
-        return {"tmpfs": tmpfs, "read": covered(readable), "write": covered(writable), "files": files}
+        files, read = self._own_etc_files(launch), covered(readable)
+        if self.rung is SandboxLevel.LANDLOCK:  # Landlock does not stop the owner of a shared file from using chmod
+            shared = (path for path in launch.readable if not any(_is_below(each, [path]) for each in writable))
+            read += [str(path) for path in shared if path.is_dir()]
+        return {"tmpfs": tmpfs, "read": read, "write": covered(writable), "files": files}
 
     def _processes_max(self, launch: Launch) -> int:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;

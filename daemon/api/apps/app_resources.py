@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from secrets import token_hex
 
+from daemon.api.apps.rollouts import deploy_line
 from daemon.api.apps.secrets import app_secrets_of
 from daemon.api.services import Services
+from daemon.apps.packages.channel import own_platform
+from daemon.apps.packages.errors import DISABLED, UNKNOWN
+from daemon.apps.packages.locks import key_prefix
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
-from scheduler.manifest.manifest import Manifest
+from mesh.errors import FreecloudError
+from scheduler.manifest.manifest import Manifest, Packages, fit_to_level
 from scheduler.shared_databases import engine_warnings
+
+WIDEST_PLATFORM = "linux-64"
+"""conda-forge has the most packages for this one."""
 
 
 async def open_resources(services: Services, manifest: Manifest, manifest_text: str, *, deadline: float) -> list[str]:
@@ -38,9 +47,33 @@ async def open_resources(services: Services, manifest: Manifest, manifest_text: 
 
 
 async def lock_packages(services: Services, manifest: Manifest, emit: Emit[DeployLine], *, refresh: bool) -> str:
-    """Return the lock id for a new release: that of the current one, unless its packages are to be refreshed."""
+    """Return the lock id for a new release: that of the current one, unless its packages are to be refreshed.
+
+    The manifest's `packages` are resolved at once, so that a mistake in them creates no release.
+    """
     if not manifest.packages:
         return ""
     await services.ledger.read_barrier(deadline=change_deadline(services))
-    is_kept = not refresh and manifest.name in services.ledger.state.apps
-    return (is_kept and services.scheduler.manifest_of(manifest.name).packages.lock_id) or token_hex(8)
+    state = services.ledger.state
+    fit_to_level(manifest, state.mesh.feature_level if state.mesh else 0)
+    is_kept = not refresh and manifest.name in state.apps
+    lock_id = (is_kept and services.scheduler.manifest_of(manifest.name).packages.lock_id) or token_hex(8)
+    packages = replace(manifest.packages, lock_id=lock_id)
+    if packages.listed and not any(key.startswith(key_prefix(packages)) for key in state.packages.locks):
+        await emit(deploy_line(manifest.name, None, "resolving the packages"))
+        await _resolve(services, packages)
+    return lock_id
+
+
+async def _resolve(services: Services, packages: Packages) -> None:
+    """Resolve for this node. If only this node is the obstacle, leave it to the node that runs the app."""
+    has_others = len(services.ledger.state.active_members()) > 1
+    platform = ""
+    try:
+        platform = own_platform()
+        await services.package_locks.get(packages, platform)
+    except FreecloudError as error:
+        if has_others and error.stable_code == UNKNOWN and platform != WIDEST_PLATFORM:
+            await services.package_locks.get(packages, WIDEST_PLATFORM)
+        elif not (has_others and error.stable_code == DISABLED):
+            raise

@@ -8,9 +8,11 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.apps.packages.source import package_source
 from daemon.base.changes import ChangeSignal
 from daemon.cluster.shutdown import SHUTDOWN_S, ShutdownReason
 from daemon.config.config import Config
@@ -41,6 +43,10 @@ from scheduler.manifest.manifest import DATABASE
 from scheduler.planning.model import is_first_start
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
+
+if TYPE_CHECKING:
+    from daemon.apps.packages.channel import Channel
+    from daemon.apps.packages.environments import FindLock
 
 DECLINED = "this node has no sandbox, so it runs only one app"
 
@@ -190,7 +196,15 @@ class LocalApps:
             on_change=self.changes.beat,
             rng=random.Random(),
             wait_idle=self.local.wait_idle,
+            packages=package_source(self._package_parts),
         )
+
+    def _package_parts(self) -> tuple[Channel, FindLock]:
+        from daemon.apps.packages.channel import Channel
+        from daemon.apps.packages.locks import fetch_lock
+
+        channel = Channel(folders_under(self._home.root).packages, self._config.network.package_mirror)
+        return channel, partial(fetch_lock, self._peers)
 
     def _register(self, runner: Runner, sandbox: str) -> None:
         server, peers = self._server, self._peers

@@ -1,0 +1,87 @@
+"""The child process that resolves and installs conda-forge packages with py-rattler, which needs asyncio and 200 MB.
+
+Its argument is the descriptor of a pipe that closes when the daemon ends. It exchanges JSON lines with the daemon:
+
+    daemon   {"task": "resolve" or "install", "mirror": URL or "", ...the arguments of that function}
+    process  {"progress": TEXT}, any number of times; then {"result": ...} or {"error": ...}
+
+It runs no code from a package.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import sys
+import threading
+import warnings
+from typing import Any
+
+from daemon.apps.packages.errors import CONFLICT, DAMAGED, UNREACHABLE
+from mesh.errors import FailedError, FreecloudError, UnavailableError, UsageError
+from query.channel.lifeline import die_with
+
+CAUSE_CHARACTERS_MAX = 600
+
+_WRITING = threading.Lock()
+
+
+def send(message: dict[str, Any]) -> None:
+    with _WRITING:
+        print(json.dumps(message), flush=True)  # noqa: T201
+
+
+def explain(error: Exception, source: str) -> FreecloudError:
+    """Translate an error of py-rattler. URLs are left out, because a mirror's may hold a password."""
+    lines = (re.sub(r"\w+://\S*/([^\s/)']*)", r"\1", line).strip(" :") for line in str(error).splitlines())
+    lines = (re.sub(r"^(\d+: |[│├└─\s]+)", "", line) for line in lines)
+    cause = ": ".join(dict.fromkeys(line for line in lines if line and line != "Caused by"))
+    cause = cause if len(cause) <= CAUSE_CHARACTERS_MAX else f"{cause[: CAUSE_CHARACTERS_MAX - 3]}..."
+    if type(error).__name__ == "SolverError":
+        hint = "allow other versions in `packages` or `versions`"
+        return UsageError("the packages cannot be installed together", why=cause, hint=hint, code=CONFLICT)
+    if "no space left" in cause.lower():
+        return FailedError("cannot install the packages", why="this node's disk is full")
+    archive = re.search(r"[\w.+!=-]+\.(?:conda|tar\.bz2)", cause)
+    if re.search(r"hash|sha256|checksum", cause, re.IGNORECASE):
+        what = f"the download of {archive[0] if archive else 'a package'} does not match its hash"
+        return FailedError(what, why=f"{source} sent other bytes than its index lists", code=DAMAGED)
+    if type(error).__name__ == "GatewayError" or "fetch" in cause:
+        subject = archive[0] if archive else "the package index"
+        hint = "check the node's network, or name a mirror with `freecloud up --package-mirror URL`"
+        why = cause.rpartition(": ")[2]
+        return UnavailableError(f"cannot download {subject} from {source}", why=why, hint=hint, code=UNREACHABLE)
+    return FailedError("cannot install the packages", why=cause)
+
+
+async def work(request: dict[str, Any]) -> object:
+    from rattler import Channel
+
+    from daemon.apps.packages import installing, resolving
+
+    mirror = request.pop("mirror")
+    channel = Channel(mirror or "conda-forge")
+    if request.pop("task") == "resolve":
+        return await resolving.resolve(channel, **request)
+    return await installing.install(channel, lambda text: send({"progress": text}), **request)
+
+
+def main() -> None:
+    die_with(int(sys.argv[1]))
+    warnings.simplefilter("ignore")  # standard error is discarded, and standard output belongs to the protocol
+    os.umask(0o022)
+    request = json.loads(sys.stdin.buffer.readline())
+    source = "the package mirror" if request["mirror"] else "conda-forge"
+    try:
+        send({"result": asyncio.run(work(request))})
+    except Exception as caught:
+        error = caught if isinstance(caught, FreecloudError) else explain(caught, source)
+        fields = {"what": error.what, "why": error.why, "hint": error.hint}
+        send({"error": {"code": error.stable_code, "kind": error.kind.value, **fields}})
+    os._exit(0)  # other downloads may still be waiting
+
+
+if __name__ == "__main__":
+    main()

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.commands.app_urls import loopback_warning, usable_urls
 from daemon.client import Client
 from mesh.errors import FailedError
 
@@ -27,6 +28,8 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
     try:
         for event in client.lines("POST", path, body=request):
             final = event
+            if event["urls"]:
+                _adapt_urls(options, event)
             if options.json:
                 output.result(event)
                 continue
@@ -45,10 +48,17 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
     if final is None:
         raise FailedError("the daemon did not report the result of the deploy", hint="see `freecloud apps list`")
     if not options.json:
-        _report(final, streamed)
+        _report(final, streamed, usable_urls(options, final["urls"]))
         for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
             output.warn(warning)
     return 0 if final["outcome"] == "healthy" else 1
+
+
+def _adapt_urls(options: argparse.Namespace, event: DeployLine) -> None:
+    """Keep the URLs that work from this machine. If none does, keep them all, and add a warning."""
+    if warning := loopback_warning(options, event["urls"]):
+        event["warnings"] = event["debts"] = [*event["debts"], warning]
+    event["urls"] = usable_urls(options, event["urls"]) or event["urls"]
 
 
 def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[str, str]]:
@@ -62,7 +72,7 @@ def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[s
     return kept[::-1]
 
 
-def _report(final: DeployLine, streamed: Sequence[str]) -> None:
+def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> None:
     """Print the outcome: the app's URLs, or the cause of the failure and then the log lines not shown yet."""
     if final["outcome"] != "healthy":
         output.note(f"freecloud: {final['text']}")
@@ -71,11 +81,11 @@ def _report(final: DeployLine, streamed: Sequence[str]) -> None:
             output.note(f"  | {at[11:19]}{' ' * bool(at)}{log_line}", as_is=True)
         return
     output.line(f"{final['app']} release {final['release']} is healthy")
-    for url in final["urls"]:
+    for url in urls:
         output.line(f"  {url}")
     if not final["urls"]:
         output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
-    elif any(url.endswith(f"/apps/{final['app']}/") for url in final["urls"]):
-        is_first = final["urls"][0].endswith(f"/apps/{final['app']}/")
+    elif any(url.endswith(f"/apps/{final['app']}/") for url in urls):
+        is_first = urls[0].endswith(f"/apps/{final['app']}/")
         advice = "use relative links, or give the app a domain" if is_first else "prefer the first URL"
         output.note(f"under /apps/{final['app']}/, links that start with / break; {advice}")

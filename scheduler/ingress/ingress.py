@@ -26,7 +26,7 @@ from scheduler.ingress.hedging import Hedging
 from scheduler.ingress.local import LocalReplicas
 from scheduler.ingress.public_names import PublicNames, names_of_apps
 from scheduler.ingress.request_log import End, IngressStatistics, RequestLog, RequestRecord
-from scheduler.ingress.routes import RouteTable
+from scheduler.ingress.routes import AppRoute, RouteTable, Target
 from scheduler.ingress.serving import ProxyRequest
 from scheduler.ingress.uploads import Uploads
 from scheduler.ingress.upstreams import UpstreamPool, Upstreams
@@ -59,6 +59,7 @@ class Ingress:
         serving: type[ProxyRequest] = ProxyRequest,
     ) -> None:
         self.config = config
+        self._upstreams = upstreams
         self._serving = serving
         self.pool = UpstreamPool(upstreams, config.relay, reactor=lambda: self._server.reactor)
         self.balancer = Balancer(rng, in_flight_max=config.in_flight_max)
@@ -130,8 +131,19 @@ class Ingress:
         self._public.names = names_of_apps(self._all.names, self._public.routes.apps)
         self._shortcut.routes, self._shortcut.names = self.context.routes, self.context.names
 
+    def private_copy(self, target: Target) -> Ingress:
+        """Return an ingress with the same host names and its own counters, which reaches only this replica.
+
+        It keeps no connection open, so it need not be run.
+        """
+        copy = Ingress(self.config, self._upstreams, random.Random())
+        copy.set_routes(RouteTable({target.app: AppRoute(target.app, (target,), (), 0)}))
+        copy.set_names(self._all.names)
+        copy.pool.drop_others(())
+        return copy
+
     async def serve_tunnel(self, stream: ByteStream, endpoints: Endpoints) -> None:
-        """Serve the requests that an untrusted gateway passes on. Raises like `HttpServer.serve_tunnel`."""
+        """Serve the requests of an untrusted gateway or a probe. Raises like `HttpServer.serve_tunnel`."""
         await self._server.serve_tunnel(stream, endpoints)
 
     async def run(

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import shutil
+import signal
 import tempfile
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -55,3 +57,29 @@ def test_a_mesh_that_began_on_one_machine_takes_in_others_once_it_listens_to_the
         joined = node.join(invited.out.strip(), "--listen", f"{node.host.address}:6700")
         assert joined.status == 0, joined.err
     wait_until("all see all", lambda: all(mesh.alive(node) == 3 for node in mesh.nodes))
+
+
+def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: NetworkCluster, tmp_path: Path) -> None:
+    server, laptop = mesh.strangers(2)
+    address = server.host.address
+    (tmp_path / "index.html").write_text("hello")
+    (tmp_path / "app.yaml").write_text("name: site\nruntime: static\n")
+    deploy = ("deploy", str(tmp_path), "--node", f"https://{address}:6780")
+
+    assert server.up("--http", "0.0.0.0:6780", "--ingress", "127.0.0.1:8080").status == 0
+    token = server.client.post("/v1/tokens", {"name": "ci", "scopes": ["read", "deploy"], "life_ms": 3_600_000})[
+        "token"
+    ]
+    laptop.environment = {"FREECLOUD_TOKEN": token}
+    done = laptop.run(*deploy)
+    assert (done.status, done.out) == (0, "site release 1 is healthy\n"), done.err
+    assert "listens only on loopback" in done.err and "--ingress 0.0.0.0:8080" in done.err
+
+    server.signal_daemon(signal.SIGTERM)
+    wait_until("the daemon has ended", lambda: server.pid is None)
+    assert server.up("--http", "0.0.0.0:6780", "--ingress", "0.0.0.0:8080").status == 0
+    done = laptop.run(*deploy)
+    url = f"http://{address}:8080/apps/site/"
+    assert (done.out.split("\n")[1:], "loopback" in done.err) == ([f"  {url}", ""], False), done.err
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    assert laptop.host.namespace.call(lambda: opener.open(url, timeout=20).read()) == b"hello"

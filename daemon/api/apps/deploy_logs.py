@@ -30,6 +30,9 @@ _ERRORS = (
     re.compile(r"^(?:ERROR|error|fatal|panic): "),
     re.compile(r"^npm (?:error|ERR!) (?:Missing script|notarget |404 |Could not )"),
 )
+_LOGGED_ERROR = re.compile(
+    r"\b(?:\w*(?:Error|Exception)(?: \[\w+\])?:|\w+Error \(|ERROR\b|panic\b|Fatal error)|^error: "
+)
 _EARLY_REASON = re.compile(r"(release \d+ failed: )(.*?)(?:\.\.\.)?( \(\S+ on \S+\)(?:; before that: .*)?)")
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -144,6 +147,19 @@ def with_full_cause(reason: str, log: Sequence[LogLine]) -> str:
         if match and line.stream == "freecloud" and cause != line.text and cause.startswith(match[2]):
             return f"{match[1]}{readable(cause)}{match[3]}"
     return reason
+
+
+def exception_line(log: Sequence[LogLine]) -> str:
+    """Return the last exception or error that a running app logged, or "". Its other lines are no evidence."""
+    found, in_traceback = "", False
+    for text in (readable(line.text, ERROR_CHARACTERS_MAX) for line in log if line.stream != "freecloud"):
+        if in_traceback and text[:1].strip():  # the first line without indentation names a Python exception
+            found, in_traceback = text, False
+        elif "Traceback (most recent call last)" in text:
+            in_traceback = True
+        elif _LOGGED_ERROR.search(text):
+            found = text.strip()
+    return found
 
 
 def error_line(log: Sequence[LogLine]) -> str:

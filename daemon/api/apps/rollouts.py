@@ -25,6 +25,7 @@ from daemon.edge.gateway.urls import exposure_warnings
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
 from mesh.errors import ConflictError, FreecloudError, MissingError
+from mesh.http.remote_urls import urls_from_elsewhere
 from mesh.names import NodeId
 from scheduler.agent.diagnosis import OUT_OF_MEMORY
 from scheduler.agent.start_record import problem_of
@@ -69,8 +70,12 @@ def deploy_line(
     }
 
 
-async def follow(services: Services, name: str, release: int, emit: Emit[DeployLine]) -> None:
-    """Stream a rollout until it is healthy, rolled back, replaced or given up."""
+async def follow(services: Services, name: str, release: int, emit: Emit[DeployLine], *, host: str = "") -> None:
+    """Stream a rollout until it is healthy, rolled back, replaced or given up.
+
+    Args:
+        host: The name or address at which the client reached this node. It decides which URL is tried.
+    """
     # One task writes all lines, so that stopping a relay never interrupts a write.
     send, receive = trio.open_memory_channel[DeployLine](0)
     errors: list[FreecloudError] = []
@@ -78,7 +83,7 @@ async def follow(services: Services, name: str, release: int, emit: Emit[DeployL
     async def produce() -> None:
         async with send, trio.open_nursery() as relays:
             try:
-                await send.send(await _Rollout(services, name, release, send.send, relays).watch())
+                await send.send(await _Rollout(services, name, release, send.send, relays, host).watch())
             except FreecloudError as error:
                 errors.append(error)
             relays.cancel_scope.cancel()
@@ -95,8 +100,9 @@ class _Rollout:
     """Watches the rollout of an app's new release, and streams its progress and output to the deploying client."""
 
     def __init__(
-        self, services: Services, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery
+        self, services: Services, name: str, release: int, emit: Emit[DeployLine], nursery: trio.Nursery, host: str
     ) -> None:
+        self._host = host
         self._services, self._name, self._release, self._emit = services, name, release, emit
         stored = services.ledger.state.releases.get((name, release))
         if stored is None:
@@ -182,6 +188,13 @@ class _Rollout:
             return await log_tail(self._services, run.node, self._name, run.run_id, SEARCHED_LINES)
         return await failure_log(self._services, list(self._tried.values()))
 
+    async def _try_front_page(self, urls: list[str]) -> list[str]:
+        from daemon.api.apps.front_page import front_page_warning
+
+        placed = _placed(self._services, self._name, self._release)
+        warning = await front_page_warning(self._services, placed, urls_from_elsewhere(urls, self._host) or urls)
+        return [warning] if warning else []
+
     async def _outcome(self, app: App) -> DeployLine:
         services, release = self._services, self._release
         if app.current > release:
@@ -197,6 +210,7 @@ class _Rollout:
                 *kills,
                 *await _promote_secrets(services, app.name),
                 *exposure_warnings(services.ledger.state, app.name, is_gateway=is_gateway),
+                *await self._try_front_page(told["urls"]),
             ]
             await self._relay.drain()
             text = f"release {release} is healthy"

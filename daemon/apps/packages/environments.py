@@ -65,7 +65,8 @@ class Environments:
                 if not plan.packages.listed and all(own[name] for name in missing):
                     for name in missing:
                         wanted, used = (f"{TITLES[name]} {each[name]}" for each in (versions, own))
-                        log.note(f"{STEP_BEGIN}Warning: the app asks for {wanted}, but {error.what}; using its {used}")
+                        lack = f"the app asks for {wanted}, which is not available ({error.what})"
+                        log.note(f"{STEP_BEGIN}Warning: {lack}; using this node's own {used}")
                     return ""
             elif not (code.startswith(("packages.", "limit.packages")) or isinstance(error, FailedError)):
                 raise  # the mesh is at fault, as when it has no quorum

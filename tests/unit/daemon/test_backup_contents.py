@@ -19,6 +19,7 @@ import trio
 
 from consensus.ledger.ledger_domains import Domain, DomainsSnapshot
 from consensus.ledger.ledger_facts import Facts
+from consensus.ledger.ledger_packages import PackageLock
 from consensus.ledger.ledger_runs import AppRuns
 from consensus.ledger.ledger_sites import SiteRecord
 from consensus.ledger.ledger_state import LedgerState
@@ -51,11 +52,12 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     DomainsSnapshot: ("domains", {"nodes": NODES, "orders attempts_ms": HISTORY}),
     Domain: ("name app by_command", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
+    PackageLock: ("key files notes", {"created_ms": HISTORY}),
     RemoteRecord: ("name kind settings prefix cap_bytes added_ms", {}),
 }
 """For each record: the fields that are saved, and those that are left out, by reason."""
 
-PARTS_SAVED = {"runs", "domains", "vault", "sites"}
+PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages"}
 PARTS_LEFT_OUT = {
     **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),
     **dict.fromkeys(("alerts", "autoscale"), HISTORY),  # the rules of autoscaling are in the manifest

@@ -17,6 +17,7 @@ from scheduler.agent import replica_files
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders
 from scheduler.agent.restart_delay import RetryFacts
 from scheduler.builds.builder import Builder
+from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain, load_toolchain
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING
@@ -68,6 +69,7 @@ class Prepared:
     command: tuple[str, ...]
     readable: tuple[Path, ...]
     tools: Toolchain
+    fetched: tuple[Path, ...]  # the package managers that the build downloaded
 
 
 async def prepare(
@@ -107,13 +109,15 @@ def _add_programs(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFold
     tools = load_toolchain(around.folders.packages, built.packages)
     node = replica_files.node_for(plan, around.sandbox, around.folders.apps.parent)
     node.link(folder.programs)
+    replica_files.link_poetry(folder.programs, plan, around.sandbox)
+    fetched = tuple(AppBuilds(around.folders, plan.app).tools / name for name in built.tools)
     venv = around.folders.venvs / built.venv if built.venv else None
     command = tools.activated(shell_command(plan.command))
-    readable = (*node.readable, *tools.readable, *([venv] if venv is not None else []))
+    readable = (*node.readable, *tools.readable, *fetched, *([venv] if venv is not None else []))
     if plan.runtime == STATIC:
         command, server = _static_server(plan, folder, around.sandbox)
         readable += server
-    return Prepared(built, venv, command, readable, tools)
+    return Prepared(built, venv, command, readable, tools, fetched)
 
 
 def _static_server(
@@ -154,6 +158,7 @@ async def make_launch(
             built=prepared.built,
             venv=prepared.venv,
             tools=prepared.tools,
+            fetched=prepared.fetched,
             secret_values=secret_values,
             secrets_folder=secrets_folder,
             private_tmp=private_tmp,

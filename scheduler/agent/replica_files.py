@@ -16,7 +16,7 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
@@ -31,6 +31,15 @@ from scheduler.runtimes.sandbox import Sandbox
 MEMORY_FOLDERS = ("/dev/shm", "/run")  # noqa: S108 - checked to be memory before use
 SECRET_NAME_BYTES_MAX = 200
 BUILD_RECORD = "build.json"
+SOURCE = "{source}"
+
+POETRY = """#!/bin/sh
+case $1 in
+run) shift; [ "$1" != -- ] || shift; exec "$@" ;;
+install | sync) echo "The dependencies in pyproject.toml are already installed." ;;
+*) echo "poetry $1 is not available: this node only provides 'poetry run'; add poetry to 'packages'" >&2; exit 127 ;;
+esac
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +75,8 @@ class Built:
     added_bytes: int = 0  # what the install and the build added to the source
     added_files: int = 0
     packages: str = ""  # name of its conda-forge environment; "": it has none
+    tools: tuple[str, ...] = ()  # names of the package managers that it downloaded
+    variables: tuple[str, ...] = ()  # NAME=VALUE for replicas, with SOURCE for the source folder
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +142,17 @@ def link_python(programs: Path, sandbox: Sandbox) -> None:
         if not link.is_symlink() or link.readlink() != sandbox.interpreter.path:
             link.unlink(missing_ok=True)
             link.symlink_to(sandbox.interpreter.path)
+
+
+def link_poetry(programs: Path, plan: ReplicaPlan, sandbox: Sandbox) -> None:
+    """Make `poetry run COMMAND` run the command, for a pyproject.toml that pip has installed."""
+    if plan.install.rpartition("/")[2] == "pyproject.toml" and not has_system_program("poetry", sandbox.rung):
+        script = programs / "poetry"
+        script.unlink(missing_ok=True)
+        script.write_text(POETRY)
+        script.chmod(0o755)
+    else:
+        (programs / "poetry").unlink(missing_ok=True)
 
 
 def node_for(plan: ReplicaPlan, sandbox: Sandbox, home: Path) -> NodeInstallation:
@@ -276,6 +298,7 @@ def environment_of(
     built: Built,
     venv: Path | None,
     tools: Toolchain,
+    fetched: Sequence[Path],
     secret_values: Mapping[str, str],
     secrets_folder: Path | None,
     private_tmp: bool,
@@ -283,12 +306,15 @@ def environment_of(
 ) -> dict[str, str]:
     """The app's environment: ours first, then the manifest's, then secrets, then what nobody may override."""
     path = [venv / "bin"] if venv is not None else []
-    path += [*(folder.work / programs for programs in built.programs), *tools.path, folder.programs]
+    path += [*(folder.work / programs for programs in built.programs), *(tool / "bin" for tool in fetched)]
+    path += [*tools.path, folder.programs]
+    exported = (variable.replace(SOURCE, str(folder.work)).partition("=") for variable in built.variables)
     environment = {
         **default_environment(folder.work, Path("/tmp") if private_tmp else folder.tmp),  # noqa: S108 - its own
         "PATH": ":".join([*map(str, path), *SYSTEM_PATH]),
         **({"NODE_ENV": "production"} if plan.installs_node else {}),
         **dict(tools.variables),
+        **{name: value for name, _, value in exported},
         **dict(plan.environment),
         **{name: value for name, value in secret_values.items() if "\0" not in value},  # that one has its file
         **node,

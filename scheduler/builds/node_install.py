@@ -2,84 +2,133 @@
 
 from __future__ import annotations
 
-import json
-import os
-from pathlib import Path, PurePosixPath
+import re
+from collections.abc import Mapping
+from urllib.parse import urlsplit
 
 import trio
 
-from mesh.dataclass import dataclass
-from scheduler.builds.programs import has_system_program
-from scheduler.builds.store import digest
-from scheduler.builds.workspace import Workspace, build_error, read_source_file
+from mesh.errors import FailedError
+from scheduler.builds.fetched_tools import fetch_tool
+from scheduler.builds.node_project import MANAGERS, NodeProject, declared_manager, manager_package, read_node_project
+from scheduler.builds.workspace import Workspace, build_error
+from scheduler.runtimes.messages import BUILD_FAILED
 
-LOCK_FILES = {"npm-shrinkwrap.json": "npm", "package-lock.json": "npm", "pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn"}
+IN_FOLDER = ("/bin/sh", "-c", 'cd "./$0" && exec "$@"')
 
-
-@dataclass(frozen=True, slots=True)
-class NodeProject:
-    manager: str
-    lock: str  # "": it has none
-    arguments: tuple[str, ...]
-    fingerprint: str  # of the dependencies
-    configuration: str  # the text of its .npmrc and .yarnrc.yml
-
-
-def read_node_project(source: Path, install: str) -> NodeProject:
-    """Choose the install command. It includes devDependencies, which the build needs. Blocks."""
-    folder = PurePosixPath(install).parent
-    try:
-        package = json.loads(read_source_file(source, install) or "")
-    except (ValueError, RecursionError) as error:
-        raise build_error(f"{install} is not valid JSON: {error}") from error
-    if not isinstance(package, dict):
-        raise build_error(f"{install} must contain a JSON object")
-    declared = str(package.get("packageManager", "")).partition("@")[0]
-    present = [name for name in LOCK_FILES if (source / folder / name).is_file()]
-    lock = next((name for name in present if LOCK_FILES[name] == declared), present[0] if present else "")
-    manager, locked = LOCK_FILES.get(lock, "npm"), b""
-    if lock:
-        with (source / folder / lock).open("rb") as file:
-            locked = file.read(1 << 20)
-    arguments: tuple[str, ...]
-    if manager == "npm":
-        arguments = ("ci" if lock else "install", "--include=dev")
-    elif manager == "pnpm":
-        arguments = ("install", "--frozen-lockfile", "--prod=false", "--package-import-method=clone-or-copy")
-    elif b"\n__metadata:" in locked:  # Yarn 2 or later
-        arguments = ("install", "--immutable")
-    else:
-        arguments = ("install", "--frozen-lockfile", "--production=false", "--non-interactive", "--no-progress")
-    dependencies = {key: value for key, value in package.items() if key.lower().endswith(("dependencies", "overrides"))}
-    configuration = "\n".join(read_source_file(source, str(folder / name)) or "" for name in (".npmrc", ".yarnrc.yml"))
-    return NodeProject(manager, lock, arguments, digest(dependencies, locked.hex(), configuration), configuration)
+_WRONG_VERSION = re.compile(
+    r"ERR_PNPM_(LOCKFILE_BREAKING|BAD_PM_VERSION|UNSUPPORTED_ENGINE|NO_LOCKFILE|LOCKFILE_CONFIG|FROZEN_LOCKFILE_WITH|"
+    r"BROKEN_LOCKFILE)|packages field missing|\"packageManager\"|YN0028|engine \"yarn\"|/corepack"
+)
 
 
 async def install_node(workspace: Workspace) -> None:
-    """Install node_modules beside package.json."""
-    install, builds = workspace.plan.install, workspace.builds
+    """Install node_modules beside package.json. The node's own package manager is used if it can read the project."""
+    install = workspace.plan.install
     project = await trio.to_thread.run_sync(read_node_project, workspace.source, install)
-    for name in ("node", project.manager):
-        is_packaged = any((folder / name).exists() for folder in workspace.tools.path)
-        if (
-            not is_packaged
-            and name not in dict(workspace.node.programs)
-            and not has_system_program(name, workspace.sandbox.rung)
-        ):
-            alternative = ", or deploy with a package-lock.json" if name in ("yarn", "pnpm") else ""
-            needed_by = project.lock if alternative else install
-            raise build_error(
-                f"{needed_by} needs {name}, which this node does not have", f"install {name} on the node{alternative}"
-            )
+    if not workspace.has_program("node"):
+        raise build_error(f"{install} needs node, which this node does not have; {_ADD_NODE}")
+    is_own = workspace.has_program(project.manager)
+    if not is_own:
+        await _fetch_manager(workspace, project, project.manager)
+    await _fetch_other_managers(workspace, project)
+    try:
+        await _install(workspace, project)
+    except FailedError as error:
+        is_unfit = is_own and project.manager != "npm" and any(map(_WRONG_VERSION.search, workspace.log.recent))
+        if error.stable_code != BUILD_FAILED or not is_unfit:
+            raise
+        workspace.log.note(f"this node's {project.manager} cannot install the project")
+        await _fetch_manager(workspace, project, project.manager)
+        await _install(workspace, project)
+
+
+_ADD_NODE = 'add `versions: {nodejs: "22"}` to app.yaml'
+
+
+async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: str) -> None:
+    if not workspace.has_program("npm"):
+        raise build_error(f"{workspace.plan.install} needs npm, which this node does not have; {_ADD_NODE}")
+    package = manager_package(project, manager)
+    scripts = ("--ignore-scripts=false", f"--allow-scripts={manager}")  # pnpm and Bun link their programs in one
+    command = ("npm", "install", "--global", "--loglevel=error", *scripts, package, "--prefix")
+    await fetch_tool(workspace, package, command, workspace.install_variables(), version_of=workspace.tools.name)
+    if manager == "pnpm":
+        # Recent versions would reinstall before each script, because a replica's copy has another path.
+        workspace.export({"pnpm_config_verify_deps_before_run": "false", "pnpm_config_update_notifier": "false"})
+        settings = {"store_dir": str(workspace.builds.cache / "pnpm"), "package_import_method": "clone-or-copy"}
+        workspace.defaults |= {f"{tool}_config_{key}": settings[key] for tool in ("npm", "pnpm") for key in settings}
+    elif manager == "yarn" and project.is_berry:
+        _configure_berry(workspace, project)
+
+
+async def _fetch_other_managers(workspace: Workspace, project: NodeProject) -> None:
+    """Fetch managers that the project declares or that its commands call. It may well run without them."""
+    commands = [workspace.plan.build, *(str(project.scripts.get(name, "")) for name in ("build", "start"))]
+    called = re.findall(r"(?:^|[\n;&|(])\s*(\w+)(?= |$)", "\n".join(commands))
+    dependencies = {
+        name
+        for key, value in project.package.items()
+        if key.endswith("ependencies") and isinstance(value, dict)
+        for name in value
+    }
+    for manager in MANAGERS:
+        is_wanted = manager in (declared_manager(project.package)[0], *called) and manager not in dependencies
+        if is_wanted and not workspace.has_program(manager):
+            try:
+                await _fetch_manager(workspace, project, manager)
+            except FailedError as error:
+                if error.stable_code != BUILD_FAILED:
+                    raise
+                workspace.log.note(f"continuing without {manager}")
+
+
+def _configure_berry(workspace: Workspace, project: NodeProject) -> None:
+    settings = berry_settings(workspace.owner_variables, workspace.owner_npm, project.configuration)
+    workspace.defaults |= settings | {"YARN_GLOBAL_FOLDER": str(workspace.builds.cache / "yarn-global")}
+    workspace.export({"YARN_ENABLE_TELEMETRY": "0"})
+    if project.uses_pnp:  # replicas load the packages from Yarn's archives, so those must be in the source
+        cache = workspace.source / project.folder / ".yarn" / "cache"
+        workspace.export({"YARN_ENABLE_GLOBAL_CACHE": "false", "YARN_CACHE_FOLDER": str(cache)})
+
+
+def berry_settings(variables: Mapping[str, str], npm: Mapping[str, str], configuration: str) -> dict[str, str]:
+    """Translate the owner's registry and proxy settings for Yarn 2 and later, which reads no .npmrc."""
+    upper = {name.upper(): value for name, value in variables.items()}
+    settings = {
+        "YARN_HTTP_PROXY": npm.get("proxy") or upper.get("HTTP_PROXY", ""),
+        "YARN_HTTPS_PROXY": npm.get("https-proxy") or upper.get("HTTPS_PROXY", ""),
+        "NODE_EXTRA_CA_CERTS": upper.get("NODE_EXTRA_CA_CERTS") or npm.get("cafile", ""),
+    }
+    if "YARN_NPM_REGISTRY_SERVER" not in upper and not re.search(r"(?m)^npmRegistryServer:", configuration):
+        registry = (npm.get("registry") or "https://registry.npmjs.org").rstrip("/")
+        token, password = (npm.get(f"{registry.partition(':')[2]}/:{key}", "") for key in ("_authToken", "_auth"))
+        settings |= {
+            "YARN_NPM_REGISTRY_SERVER": registry,
+            "YARN_UNSAFE_HTTP_WHITELIST": urlsplit(registry).hostname or "" if registry.startswith("http:") else "",
+            "YARN_NPM_AUTH_TOKEN": token,
+            "YARN_NPM_AUTH_IDENT": password,
+            "YARN_NPM_ALWAYS_AUTH": "true" if token or password else "",
+        }
+    return {name: value for name, value in settings.items() if value}
+
+
+async def _install(workspace: Workspace, project: NodeProject) -> None:
     command = [project.manager, *project.arguments]
-    title = f"Installing dependencies from {install} with {' '.join(command[:2])}"
-    stamp = trio.Path(builds.path / "node-dependencies")
+    title = f"Installing dependencies from {workspace.plan.install} with {' '.join(command[:2])}"
     if project.manager == "pnpm":
-        command.append(f"--store-dir={builds.cache / 'pnpm'}")
-    # Only for unchanged dependencies: cached metadata does not list a version that was published since.
-    if project.manager == "npm" and await stamp.exists() and await stamp.read_text() == project.fingerprint:
-        command.append("--prefer-offline")
-    await stamp.unlink(missing_ok=True)
-    script = ("/bin/sh", "-c", 'cd "./$0" && exec "$@"', os.fspath(PurePosixPath(install).parent), *command)
-    await workspace.run("install", title, script, workspace.install_variables(project.configuration))
-    await stamp.write_text(project.fingerprint)
+        command.append(f"--store-dir={workspace.builds.cache / 'pnpm'}")
+    variables = workspace.install_variables(project.configuration)
+    await workspace.run("install", title, (*IN_FOLDER, str(project.folder), *command), variables)
+    if project.uses_pnp and "YARN_CACHE_FOLDER" in workspace.exported:
+        await _export_pnp(workspace, project)
+
+
+async def _export_pnp(workspace: Workspace, project: NodeProject) -> None:
+    """Let a plain `node` find the packages, as it does under `yarn run`."""
+    folder = trio.Path(workspace.source / project.folder)
+    loaders = {".pnp.cjs": "--require", ".pnp.js": "--require", ".pnp.loader.mjs": "--experimental-loader"}
+    # Yarn replaces these options in its scripts, and leaves a stray quote if only the path is quoted.
+    form = '"{}={}"' if " " in str(folder) else "{} {}"
+    options = [form.format(flag, folder / name) for name, flag in loaders.items() if await (folder / name).is_file()]
+    workspace.export({"NODE_OPTIONS": " ".join(options)})

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from scheduler.runtimes.logs import LOG_FILES, LogRecord, escape_controls
+from scheduler.runtimes.messages import STEP_BEGIN, STEP_END
 from scheduler.runtimes.runtime import NodeAppLimits
 from scheduler.runtimes.shim_log import RotatedLog
 
@@ -52,6 +53,11 @@ class BuildLog(RotatedLog):
 
     def note(self, text: str) -> None:
         super().note(" ".join(self.masked(text).splitlines()))
+
+    def skipped(self, title: str) -> None:
+        """Write an install step that did not have to run."""
+        self.note(STEP_BEGIN + title)
+        self.note(f"{STEP_END}install skipped: the dependencies have not changed")
 
     def relay(self, record: LogRecord) -> None:
         """Write a line of the step's own log. Of a line that redraws itself, only the last state is kept."""

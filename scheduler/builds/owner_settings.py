@@ -65,6 +65,7 @@ class OwnerSettings:
     rung: SandboxLevel
     home: Path
     environment: dict[str, str] = field(default_factory=dict)
+    npm: dict[str, str] = field(default_factory=dict)  # npm's settings, from its files and variables
     readable: list[Path] = field(default_factory=list)
     local_ports: set[int] = field(default_factory=set)
     credentials: list[str] = field(default_factory=list)  # to hide in the log
@@ -78,7 +79,8 @@ class OwnerSettings:
                 pip[name] = value
             elif name.upper().startswith("NPM_CONFIG_"):
                 key = name[len("NPM_CONFIG_") :].lower().replace("_", "-")
-                self._set(name, self._npm_value(key, value))
+                self.npm[key] = self._npm_value(key, value)
+                self._set(name, self.npm[key])
             elif name.upper() in PROXIES or name in OTHER_INDEXES:
                 self._set(name, self._url(value))
             elif name.upper() == "NO_PROXY":
@@ -88,7 +90,9 @@ class OwnerSettings:
         for name, value in pip.items():
             if name.removeprefix("PIP_") not in PIP_IGNORED:
                 self._set(name, self._pip_value(name, value))
-        lines = [f"{key}={value}\n" for key, value in self._npm_files(environment, node).items() if value]
+        from_files = self._npm_files(environment, node)
+        self.npm = {key: value.strip("\"'") for key, value in (from_files | self.npm).items()}
+        lines = [f"{key}={value}\n" for key, value in from_files.items() if value]
         self.environment["NPM_CONFIG_USERCONFIG"] = self._write("npmrc", "".join(lines).encode())
         self.environment["NPM_CONFIG_GLOBALCONFIG"] = self._write("npmrc-global", b"")
         self.environment["PIP_CONFIG_FILE"] = os.devnull

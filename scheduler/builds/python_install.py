@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
+from collections.abc import Iterable, Mapping
 from dataclasses import field
 from pathlib import Path, PurePosixPath
 
@@ -12,20 +13,21 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
-from scheduler.agent.closed_folders import remove_tree
+from scheduler.builds.fetched_tools import create_shared_folder, seal_shared_folder
 from scheduler.builds.pyproject import locked_versions, read_project
-from scheduler.builds.store import MARK, digest, older_venv, venv_is_ready
-from scheduler.builds.trees import seal
+from scheduler.builds.store import digest, older_venv, venv_is_ready
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
-from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END
+from scheduler.runtimes.messages import BUILD_FAILED
 
 PROJECT_FOLDER = ".freecloud-project"
 """Receives the project's own package, so that the environment depends only on the dependencies."""
 
 INCLUDED_FILES_MAX = 50
 
-_USES_PIP = re.compile(r"(?<![\w/.-])pip3?[ \t]+[a-z-]|\bspacy download\b")
+USES_UV = re.compile(r"(?<![\w/.-])uv[ \t]+(sync|pip|add|remove|venv)\b")
+USES_PIP = re.compile(r"(?<![\w/.-])pip3?[ \t]+[a-z-]|\bspacy download\b")
 _AFFECTS_INSTALL = re.compile(r"PIP_|CMAKE_|CC$|CXX$|\w*FLAGS$")
+_MAPPED_MODULE = re.compile(r"'\w+'[:,] '(/[^']+)'")
 _INCLUDE = re.compile(r"(?:-[rc]|--requirement|--constraint)[ =]*+(\S+)$")
 _EDITABLE = re.compile(r"(?:-e|--editable)[ =]*+([^\s\[:]+)(?:\[.*\])?$")
 _LOCAL = re.compile(r"(?:^|[\s=@])(?:\.|file:|[^\s:=@]*(?:/|\.(?:whl|zip|tgz|tar\.\w+)(?:[\s;\[]|$)))")
@@ -72,10 +74,10 @@ def refers_to_files(line: str) -> bool:
     return bool(_LOCAL_OPTION.match(line) or _LOCAL.search(re.sub(r"\b(?!file:)[\w+]{1,20}://\S+", "", line)))
 
 
-def build_uses_pip(source: Path, command: str) -> bool:
-    """Check whether a build command, or a shell script that it names, adds packages to the environment. Blocks."""
+def build_calls(source: Path, command: str, pattern: re.Pattern[str]) -> bool:
+    """Check whether a build command, or a shell script that it names, calls an installer. Blocks."""
     scripts = [word for word in command.split() if word.endswith(".sh")][:INCLUDED_FILES_MAX]
-    return any(_USES_PIP.search(text or "") for text in (command, *(read_source_file(source, one) for one in scripts)))
+    return any(pattern.search(text or "") for text in (command, *(read_source_file(source, one) for one in scripts)))
 
 
 def read_requirements(source: Path, install: str) -> Requirements:
@@ -138,9 +140,7 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
     wanted = await trio.to_thread.run_sync(read_requirements, workspace.source, install) if install else Requirements()
     variables = workspace.install_variables(*wanted.texts)
     variables = {name: value for name, value in variables.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
-    named = set(re.findall(r"\$\{(\w+)", "".join(wanted.texts)))
-    relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
-    relevant += [("packages", workspace.tools.name)] if workspace.tools.name else []  # extensions may link to them
+    relevant = relevant_variables(workspace, variables, wanted.texts)
     is_private = with_pip or wanted.uses_source or bool(variables.keys() & {"PIP_FIND_LINKS", "PIP_CONSTRAINT"})
     venv = workspace.builds.venv(key if is_private else digest(wanted.texts, python, relevant))
     if older := await trio.to_thread.run_sync(_older_environment, workspace, install):
@@ -151,17 +151,26 @@ async def install_python(workspace: Workspace, install: str, key: str, *, with_p
     title = f"Installing dependencies from {install}" if install else "Creating a Python environment"
     title += f", with the versions in {wanted.lock}" if wanted.lock else ""
     if not is_private and await trio.to_thread.run_sync(venv_is_ready, venv):
-        workspace.log.note(STEP_BEGIN + title)
-        workspace.log.note(f"{STEP_END}install skipped: the dependencies have not changed")
+        workspace.log.skipped(title)
     else:
         arguments = await trio.to_thread.run_sync(_prepare, workspace, venv, wanted, install)
         command = (*script, "with-pip" if with_pip else "new", *arguments)
         await workspace.run("install", title, command, variables, writable=[venv])
         if not is_private:
-            await trio.to_thread.run_sync(seal_venv, venv, workspace.owner)
+            await trio.to_thread.run_sync(seal_shared_folder, venv, workspace.owner)
     if wanted.project and await _install_project(workspace, script, wanted.project, variables, venv):
         return PythonEnvironment(venv, is_private, (*wanted.import_path, PROJECT_FOLDER), (f"{PROJECT_FOLDER}/bin",))
     return PythonEnvironment(venv, is_private, tuple(wanted.import_path), ())
+
+
+def relevant_variables(
+    workspace: Workspace, variables: Mapping[str, str], texts: Iterable[str]
+) -> list[tuple[str, str]]:
+    """Return the settings that affect what an install from these files produces."""
+    named = set(re.findall(r"\$\{(\w+)", "".join(texts)))
+    named |= {name for name in variables if workspace.plan.uses_uv and name.startswith("UV_")}
+    relevant = sorted(item for item in variables.items() if _AFFECTS_INSTALL.match(item[0]) or item[0] in named)
+    return relevant + ([("packages", workspace.tools.name)] if workspace.tools.name else [])  # extensions link to them
 
 
 def _older_environment(workspace: Workspace, install: str) -> Path | None:
@@ -191,11 +200,7 @@ async def _install_project(
 
 def _prepare(workspace: Workspace, venv: Path, wanted: Requirements, install: str) -> list[str]:
     """Create the environment's directory and the generated files; return pip's arguments."""
-    remove_tree(venv)
-    venv.mkdir(mode=0o700)
-    if workspace.owner is not None:
-        os.chown(venv, workspace.owner, workspace.owner)
-        venv.parent.chmod(0o711)
+    create_shared_folder(venv, workspace.owner)
     arguments = []
     for option, text in wanted.generated.items():
         path = workspace.tmp / ("pyproject-dependencies.txt" if option == "-r" else "locked-versions.txt")
@@ -206,22 +211,21 @@ def _prepare(workspace: Workspace, venv: Path, wanted: Requirements, install: st
     return arguments or (["-r", install] if install else [])
 
 
-def seal_venv(venv: Path, builder: int | None) -> None:
-    """Make an environment read-only for apps, and mark it as complete. Blocks."""
-    seal(venv, builder)
-    remove_tree(venv / MARK)
-    (venv / MARK).unlink(missing_ok=True)  # a link that an install script left must not be followed
-    (venv / MARK).touch()
-
-
-def editable_paths(venv: Path, source: Path) -> list[str]:
-    """Return the directories of the source that a sealed environment's .pth files name. Blocks.
+def editable_paths(root: Path, site: str, source: Path) -> list[str]:
+    """Return the directories of the source that editable installs refer to. Blocks.
 
     Replicas cannot read the build's source, so they need the same directories of their own copy on PYTHONPATH.
+
+    Args:
+        site: A pattern for the directory under `root` that the packages were installed into.
     """
     found = []
-    for file in sorted(venv.glob("lib/*/site-packages/*.pth")):
-        if file.is_file() and file.resolve().is_relative_to(venv.resolve()) and file.stat().st_size < 64 * 1024:
-            paths = [Path(line) for line in file.read_text(errors="replace").splitlines()]
+    for file in sorted([*root.glob(f"{site}/*.pth"), *root.glob(f"{site}/_*editable*.py")]):
+        if file.is_file() and file.resolve().is_relative_to(root.resolve()) and file.stat().st_size < 64 * 1024:
+            text = file.read_text(errors="replace")
+            if file.suffix == ".pth":
+                paths = [Path(line) for line in text.splitlines()]
+            else:  # an import hook, which maps each top-level module to its path
+                paths = [Path(path.removesuffix("/__init__.py")).parent for path in _MAPPED_MODULE.findall(text)]
             found += [str(path.relative_to(source)) for path in paths if path.is_relative_to(source)]
     return found

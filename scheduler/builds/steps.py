@@ -9,10 +9,20 @@ import trio
 
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import measure
-from scheduler.agent.replica_files import Built, python_variables, write_built
+from scheduler.agent.replica_files import SOURCE, Built, python_variables, write_built
+from scheduler.builds.fetched_tools import seal_shared_folder
+from scheduler.builds.language_settings import configure_languages
 from scheduler.builds.node_install import install_node
-from scheduler.builds.python_install import PythonEnvironment, build_uses_pip, editable_paths, install_python, seal_venv
+from scheduler.builds.python_install import (
+    USES_PIP,
+    USES_UV,
+    PythonEnvironment,
+    build_calls,
+    editable_paths,
+    install_python,
+)
 from scheduler.builds.trees import seal
+from scheduler.builds.uv_install import install_uv
 from scheduler.builds.workspace import FILES_MAX, Workspace, build_error
 
 TITLE_CHARACTERS_MAX = 200
@@ -29,12 +39,16 @@ async def run_steps(workspace: Workspace, key: str) -> Built:
         raise build_error(
             f"install file {plan.install} not found in the source of {plan.app}", "check `install` in app.yaml"
         )
-    with_pip = await trio.to_thread.run_sync(build_uses_pip, source, plan.build)
+    with_pip = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_PIP)
     before = await trio.to_thread.run_sync(measure, (source,))
     try:
         await trio.to_thread.run_sync(workspace.create)
+        await trio.to_thread.run_sync(configure_languages, workspace)
         python = None
-        if (plan.install and not plan.installs_node) or with_pip:
+        if plan.uses_uv:
+            is_private = await trio.to_thread.run_sync(build_calls, source, plan.build, USES_UV)
+            python = await install_uv(workspace, key, with_pip=with_pip, is_private=is_private)
+        elif (plan.install and not plan.installs_node) or with_pip:
             python = await install_python(workspace, "" if plan.installs_node else plan.install, key, with_pip=with_pip)
         if plan.installs_node:
             await install_node(workspace)
@@ -64,6 +78,7 @@ async def _run_build(workspace: Workspace, python: PythonEnvironment | None, key
 def _describe(workspace: Workspace, python: PythonEnvironment | None, key: str) -> Built:
     plan = workspace.plan
     programs = list(python.programs) if python else []
+    programs += workspace.source_programs
     if plan.installs_node:
         programs.append(str(PurePosixPath(plan.install).with_name("node_modules") / ".bin"))
     if plan.build:  # it may run npm itself
@@ -76,6 +91,10 @@ def _describe(workspace: Workspace, python: PythonEnvironment | None, key: str) 
         packages=workspace.tools.name,
         import_path=python.import_path if python else (),
         programs=tuple(dict.fromkeys(programs)),
+        tools=tuple(folder.name for folder in workspace.fetched),
+        variables=tuple(
+            f"{name}={value.replace(str(workspace.source), SOURCE)}" for name, value in workspace.exported.items()
+        ),
     )
 
 
@@ -87,8 +106,8 @@ def _finish(workspace: Workspace, python: PythonEnvironment | None, key: str, be
     seal(source, workspace.owner)
     import_path = built.import_path
     if python is not None and python.is_private:
-        seal_venv(python.venv, workspace.owner)
-        import_path = tuple(dict.fromkeys([*editable_paths(python.venv, source), *import_path]))
+        seal_shared_folder(python.venv, workspace.owner)
+        import_path = tuple(dict.fromkeys([*editable_paths(python.venv, "lib/*/site-packages", source), *import_path]))
     size, entries = measure((source,), FILES_MAX)
     built = replace(
         built, import_path=import_path, added_bytes=max(0, size - before[0]), added_files=max(0, entries - before[1])

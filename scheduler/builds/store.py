@@ -3,6 +3,7 @@
     builds/APP/results/KEY/source/      the source after the install and the build; replicas start from a copy
     builds/APP/results/KEY/build.json   written last, so a result without it is incomplete
     builds/APP/cache/                   the package managers' downloads
+    builds/APP/tools/KEY/               a package manager such as uv or pnpm, which replicas share read-only
     builds/APP/scratch/                 temporary files of the build in progress
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
     venvs/KEY/                          the same, made by a version that shared them between apps
@@ -72,6 +73,10 @@ class AppBuilds:
         return self.path / "cache.size"
 
     @property
+    def tools(self) -> Path:
+        return self.path / "tools"
+
+    @property
     def scratch(self) -> Path:
         return self.path / "scratch"
 
@@ -127,6 +132,8 @@ def usable_build(folder: Path, folders: RunnerFolders, interpreter: Path) -> Bui
         return None
     interpreter = load_toolchain(folders.packages, built.packages).python or interpreter
     if built.venv and not (built.interpreter == str(interpreter) and venv_is_ready(folders.venvs / built.venv)):
+        return None
+    if not all(venv_is_ready(AppBuilds(folders, built.app).tools / name) for name in built.tools):
         return None
     os.utime(folder)
     return built
@@ -206,6 +213,9 @@ def _unused(
                 yield path
             elif (built := read_built(path)) is not None:
                 needed.append(built)
+        tools, used = list(builds.tools.glob("*")), {name for built in needed for name in built.tools}
+        recent = _recent([path for path in tools if (path / MARK).exists()])
+        yield from (path for path in tools if path not in recent and path.name not in used)
         if builds.scratch.exists():
             yield builds.scratch
     yield from _caches_over_limit([builds for builds in idle if builds.app in apps])

@@ -15,10 +15,10 @@ from mesh.errors import FailedError
 from mesh.text_files import decode_text
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import DiskWatch
-from scheduler.agent.replica_files import default_environment, give_tree, link_python, node_for
+from scheduler.agent.replica_files import default_environment, give_tree, link_poetry, link_python, node_for
 from scheduler.builds.output import BuildLog, failure_cause
 from scheduler.builds.owner_settings import OwnerSettings
-from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation
+from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_program
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain
 from scheduler.runtimes.capacity import node_capacity
@@ -50,6 +50,9 @@ FILES_MAX = 1_000_000
 PIDS = 1024
 DESCRIPTORS = 16384
 SOURCE_FILE_BYTES_MAX = 8 << 20
+
+NOT_SECRET = ("FREECLOUD_DB_HOST", "FREECLOUD_DB_PORT", "FREECLOUD_DB_NAME", "FREECLOUD_DB_USER")
+"""These arrive with the secrets, but masking them would hide the app's name and 127.0.0.1 in the output."""
 
 CACHES = {
     "PIP_CACHE_DIR": "pip", "UV_CACHE_DIR": "uv", "NPM_CONFIG_CACHE": "npm", "YARN_CACHE_FOLDER": "yarn",
@@ -92,6 +95,10 @@ class Workspace:
         source: The unpacked source, which the steps change in place.
         secret_values: The app's secrets by name.
         tools: The app's packages from conda-forge.
+        fetched: The directories of the package managers that the build has downloaded.
+        defaults: Variables for all further steps. The app's own override them.
+        exported: Variables for the replicas, likewise.
+        source_programs: Directories of the source for the PATH of the build command and the replicas.
     """
 
     plan: ReplicaPlan
@@ -103,6 +110,10 @@ class Workspace:
     log: BuildLog
     secret_values: Mapping[str, str]
     tools: Toolchain = field(default_factory=Toolchain)
+    fetched: list[Path] = field(default_factory=list)
+    defaults: dict[str, str] = field(default_factory=dict)
+    exported: dict[str, str] = field(default_factory=dict)
+    source_programs: list[str] = field(default_factory=list)
     node: NodeInstallation = field(init=False)
     _settings: OwnerSettings = field(init=False)
 
@@ -125,6 +136,20 @@ class Workspace:
         return self.builds.scratch / "bin"
 
     @property
+    def owner_variables(self) -> Mapping[str, str]:
+        """The node owner's index, proxy and certificate settings."""
+        return self._settings.environment
+
+    @property
+    def owner_npm(self) -> Mapping[str, str]:
+        """The node owner's npm settings, by their names in .npmrc."""
+        return self._settings.npm
+
+    @property
+    def _path(self) -> tuple[Path, ...]:
+        return *(folder / "bin" for folder in self.fetched), *self.tools.path, self.programs
+
+    @property
     def _name(self) -> str:
         return f"{self.plan.app}.build"
 
@@ -140,14 +165,25 @@ class Workspace:
         builds.scratch.chmod(0o711)
         self.programs.chmod(0o755)
         link_python(self.programs, self.sandbox)
+        link_poetry(self.programs, self.plan, self.sandbox)
         self.node = node_for(self.plan, self.sandbox, home)
         self.node.link(self.programs)
         self._settings.load(os.environ, self.node)
-        self.log.hide([*self._settings.credentials, *self.secret_values.values()])
+        hidden = [value for name, value in self.secret_values.items() if name not in NOT_SECRET]
+        self.log.hide([*self._settings.credentials, *hidden])
         if self.owner is not None:
             os.chown(builds.cache, uid, uid)
             for folder in (self.source, self.tmp, self._settings.folder):
                 give_tree(folder, uid)
+
+    def has_program(self, name: str) -> bool:
+        """Check whether a step would find this program on its PATH."""
+        return any((folder / name).exists() for folder in self._path) or has_system_program(name, self.sandbox.rung)
+
+    def export(self, variables: Mapping[str, str]) -> None:
+        """Set variables for all further steps and for the replicas. Paths in the source are adjusted for each copy."""
+        self.defaults |= variables
+        self.exported |= variables
 
     def install_variables(self, *texts: str) -> dict[str, str]:
         """Return the manifest's `env` and the secrets that an installer needs.
@@ -160,7 +196,9 @@ class Workspace:
         values |= {
             name: value
             for name, value in self.secret_values.items()
-            if name in named or re.match(r"PIP_|NPM_CONFIG_|YARN_|HTTPS?_PROXY$", name.upper())
+            if name in named
+            or re.match(r"PIP_|NPM_CONFIG_|YARN_|HTTPS?_PROXY$", name.upper())
+            or (self.plan.uses_uv and name.startswith("UV_"))
         }
         return {name: value for name, value in values.items() if name != "PATH"}
 
@@ -207,11 +245,11 @@ class Workspace:
     def _environment(self, variables: Mapping[str, str], path: Sequence[Path]) -> dict[str, str]:
         environment = {
             **default_environment(self.source, self.tmp),
-            "PATH": ":".join([*map(str, (*path, *self.tools.path, self.programs)), *SYSTEM_PATH]),
+            "PATH": ":".join([*map(str, (*path, *self._path)), *SYSTEM_PATH]),
             **dict(self.tools.variables),
         }
         caches = {name: str(self.builds.cache / folder) for name, folder in CACHES.items()}
-        for layer in (self._settings.environment, NON_INTERACTIVE | caches, variables):
+        for layer in (self._settings.environment, NON_INTERACTIVE | caches, self.defaults, variables):
             # npm and the proxy variables are read in either case, so a later layer must replace both spellings.
             replaced = {name.upper() for name in layer if re.match(r"NPM_CONFIG_|\w+_PROXY$", name.upper())}
             environment = {name: value for name, value in environment.items() if name.upper() not in replaced}
@@ -223,7 +261,7 @@ class Workspace:
     ) -> Launch:
         half_of_machine = node_capacity().memory_bytes // 2 >> 20 << 20
         memory = max(MEMORY_BYTES_MIN, min(MEMORY_BYTES, half_of_machine))
-        settings, runtimes = self._settings, (*self.node.readable, *self.tools.readable)
+        settings, runtimes = self._settings, (*self.node.readable, *self.tools.readable, *self.fetched)
         return Launch(
             replica_id=self._name,
             run_id=secrets.token_hex(8),

@@ -87,6 +87,10 @@ class ReplicaPlan:
         return bool(self.install or self.build or self.packages)
 
     @property
+    def uses_uv(self) -> bool:
+        return self.install.rpartition("/")[2] == "uv.lock"
+
+    @property
     def installs_node(self) -> bool:
         return self.install.rpartition("/")[2] == "package.json"
 

@@ -8,7 +8,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from scheduler.builds.pyproject import locked_versions, read_project
-from scheduler.builds.python_install import build_uses_pip, editable_paths, read_requirements
+from scheduler.builds.python_install import USES_PIP, build_calls, editable_paths, read_requirements
 
 HERE = PurePosixPath()
 
@@ -58,8 +58,8 @@ def test_included_files_are_part_of_the_requirements(tmp_path: Path) -> None:
 
 def test_pip_is_noticed_in_the_build_command_and_in_its_script(tmp_path: Path) -> None:
     (tmp_path / "build.sh").write_text("#!/bin/sh\npython -m pip install gunicorn\n")
-    assert build_uses_pip(tmp_path, "pip3 -q install x") and build_uses_pip(tmp_path, "bash ./build.sh")
-    assert not build_uses_pip(tmp_path, "./other.sh && ls cache/pip x && pipenv check")
+    assert build_calls(tmp_path, "pip3 -q install x", USES_PIP) and build_calls(tmp_path, "bash ./build.sh", USES_PIP)
+    assert not build_calls(tmp_path, "./other.sh && ls cache/pip x && pipenv check", USES_PIP)
 
 
 def test_editable_installs_are_imported_from_the_replicas_copy(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_editable_installs_are_imported_from_the_replicas_copy(tmp_path: Path) -
     packages.mkdir(parents=True)
     (packages / "app.pth").write_text(f"{tmp_path}/lib\n/elsewhere\nimport os\n")
     (packages / "loop.pth").symlink_to("loop.pth")
-    assert editable_paths(tmp_path / "venv", tmp_path) == ["lib"]
+    assert editable_paths(tmp_path / "venv", "lib/*/site-packages", tmp_path) == ["lib"]
 
 
 @pytest.mark.parametrize(

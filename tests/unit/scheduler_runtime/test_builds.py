@@ -158,13 +158,6 @@ async def test_an_invalid_install_file_is_named(tmp_path: Path, files: dict[str,
     assert expected in await failure_of(tmp_path, f"install: {next(iter(files))}\n", files)
 
 
-@needs_npm
-@pytest.mark.skipif(shutil.which("pnpm") is not None, reason="pnpm is installed")
-async def test_a_lock_file_whose_tool_is_missing_says_so(tmp_path: Path) -> None:
-    detail = await failure_of(tmp_path, "install: package.json\n", {"package.json": "{}", "pnpm-lock.yaml": ""})
-    assert "pnpm-lock.yaml needs pnpm, which this node does not have" in detail
-
-
 @pytest.mark.soak
 async def test_a_wheel_in_the_source_needs_no_leading_dot(tmp_path: Path) -> None:
     sources = VendoredSources({"requirements.txt": "--no-index\nvendor/greeting-1.0-py3-none-any.whl\n"})

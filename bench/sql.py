@@ -7,7 +7,8 @@ the leader and on a follower. All clients use Unix sockets.
 
 TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one row, and 100,000 accounts in all.
 
-The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over that many rows, and peak memory.
+The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over that many rows, and peak memory. The
+part `tls` compares reads and logins over loopback TCP with and without TLS, as an app makes them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -35,6 +37,7 @@ from bench.sql_clients import ACCOUNTS, ACTS, BRANCHES
 from tests.e2e.cluster import Cluster
 
 PEER = "PostgreSQL"
+NO_TLS = "without TLS"
 CLIENTS = (1, 16, 64)
 
 SECONDS = 3
@@ -120,6 +123,8 @@ def _measure_small_statements(run: Run) -> None:
             _measure_psycopg(run, here, theirs)
         if "latency" in run.parts:
             _measure_latency(run, here(), there(), theirs)
+        if "tls" in run.parts:
+            _measure_tls(run, folder, leader_of(ours).run("db", "url", "--tcp").out.strip())
 
 
 def _url(ours: Cluster, *, leads: bool) -> str:
@@ -181,6 +186,25 @@ def _measure_latency(run: Run, here: str, there: str, theirs: str) -> None:
     run.medians("p50 of a read elsewhere", follows, target=ELSEWHERE_P50_S, peer=(PEER, postgres))
 
 
+def _measure_tls(run: Run, folder: Path, url: str) -> None:
+    urls = [f"{url}&sslmode={mode}" for mode in ("require", "disable")]
+    for clients in CLIENTS[:2]:
+        sides = [pgbench(folder, LOADS[0], clients, each) for each in urls]
+        encrypted, plain = alternate(run.count, sides)
+        run.medians(f"reads with TLS, {_count(clients)}", encrypted, unit="a second", peer=(NO_TLS, plain))
+    reads = [_psycopg("reads", each, 1) for each in urls]
+    encrypted, plain = ([one["p50_s"] for one in side] for side in alternate(run.count, reads))
+    run.medians("p50 of a read through psycopg with TLS", encrypted, peer=(NO_TLS, plain))
+    encrypted, plain = alternate(20 * run.count, [partial(_login_s, each) for each in urls])
+    run.medians("login through psycopg with TLS", encrypted, peer=(NO_TLS, plain))
+
+
+def _login_s(url: str) -> float:
+    began = time.perf_counter()
+    psycopg.connect(url).close()
+    return time.perf_counter() - began
+
+
 def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, float]]:
     def take() -> dict[str, float]:
         command = [sys.executable, "-m", "bench.sql_clients", load, conninfo, str(clients), str(SECONDS)]
@@ -193,7 +217,7 @@ def _psycopg(load: str, conninfo: str, clients: int) -> Callable[[], dict[str, f
     return take
 
 
-PARTS = (*(load.name for load in LOADS), "psycopg", "latency", *SIZES)
+PARTS = (*(load.name for load in LOADS), "psycopg", "latency", "tls", *SIZES)
 CLAIM = Claim("sql", __doc__ or "", measure, smoke=3, full=5, parts=PARTS)
 
 if __name__ == "__main__":

@@ -13,7 +13,6 @@ import os
 import resource
 import signal
 import socket
-import ssl
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing, suppress
@@ -27,7 +26,6 @@ from mesh.errors import ProtocolError
 from mesh.loop.allocator import HeapTrimmer, memory_in_use
 from mesh.loop.clock import run
 from mesh.loop.sleep import Sleep
-from mesh.security.key_file import in_memory
 from query.access import Access
 from query.channel.endpoint import NodeChannel
 from query.channel.holder_routes import HolderRoutes
@@ -37,6 +35,7 @@ from query.channel.messages import AboutLocks, Answer, Awake, Begin, Failure, In
 from query.channel.node_access import NodeAccess, access_by
 from query.channel.statement_counts import StatementCounts
 from query.locking.tunnels import TunnelEnds
+from query.pgwire.certificates import ServerCertificates
 from query.pgwire.limits import WireLimits
 from query.pgwire.server import MakeSession, PgServer, Tls
 from query.session.accounts import NodeAccounts
@@ -107,7 +106,7 @@ async def _serve(
         NodeAccounts(access, begin.password),
         begin.limits,
         server_salt=begin.salt,
-        tls=_tls(begin.pem) if begin.pem else None,
+        tls=Tls(ServerCertificates(begin.pem)),
         statement_counter=counts.counter,
     )
     async with trio.open_nursery() as nursery:
@@ -121,13 +120,6 @@ async def _serve(
         await server.run([trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in listeners])
         nursery.cancel_scope.cancel()
     routes.close()
-
-
-def _tls(pem: str) -> Tls:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2  # drivers are older than nodes
-    context.load_cert_chain(in_memory(pem))
-    return Tls(context)
 
 
 def _tracing_switch(line: NodeChannel, server: PgServer, nursery: trio.Nursery) -> Callable[[bool], None]:

@@ -11,7 +11,6 @@ The answer has the fields of `certificate_child.Certificate`, or {"what", "why",
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import re
 import stat
@@ -27,20 +26,14 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from daemon.config.certificate_child import RENEW_BEFORE_S
 from mesh.errors import UsageError
+from mesh.security.self_signed import create_certificate, general_name
 from mesh.text_files import decode_text
 
 FILE_BYTES_MAX = 256 * 1024
 RSA_BITS_MIN = 2048
-COMMON_NAME_CHARACTERS_MAX = 64
-
-LIFETIME = timedelta(days=820)
-"""Apple's systems refuse a server certificate that is valid for more than 825 days."""
-
-CLOCK_SKEW = timedelta(days=1)
 
 PEM = serialization.Encoding.PEM
 KEY_TYPES = "use a certificate with an RSA (2048 bits or more), P-256 or P-384 key"
@@ -78,42 +71,12 @@ def self_signed(key_pem: str, stored: Path, required: Sequence[str], hosts: Sequ
         kept = _chain(_read(stored, str(stored)), str(stored))[0]
         kept.verify_directly_issued_by(kept)
         is_current = kept.not_valid_before_utc <= now < kept.not_valid_after_utc - timedelta(seconds=RENEW_BEFORE_S)
-        covers = {str(_general_name(host).value) for host in required} <= set(_names(kept))
+        covers = {str(general_name(host).value) for host in required} <= set(_names(kept))
         # The signature does not cover its own count of unused bits, which must be 0.
         is_intact = kept.public_bytes(serialization.Encoding.DER).endswith(b"\0" + kept.signature)
         if is_intact and is_current and covers and kept.public_key() == key.public_key():
             return _answer([kept], key_pem)
-    return _answer([_create(key, [*required, *hosts], now)], key_pem)
-
-
-def _create(key: ec.EllipticCurvePrivateKey, hosts: Sequence[str], now: datetime) -> x509.Certificate:
-    subject = x509.Name(
-        [
-            x509.NameAttribute(NameOID.ORGANIZATION_NAME, "freecloud"),
-            x509.NameAttribute(NameOID.COMMON_NAME, hosts[0][:COMMON_NAME_CHARACTERS_MAX]),
-        ]
-    )
-    return (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(subject)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())  # Firefox refuses a repeated issuer and serial number
-        .not_valid_before(now - CLOCK_SKEW)
-        .not_valid_after(now - CLOCK_SKEW + LIFETIME)
-        .add_extension(x509.SubjectAlternativeName(dict.fromkeys(map(_general_name, hosts))), critical=False)
-        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
-    )
-
-
-def _general_name(host: str) -> x509.GeneralName:
-    try:
-        return x509.IPAddress(ipaddress.ip_address(host.partition("%")[0]))
-    except ValueError:
-        return x509.DNSName(host)
+    return _answer([create_certificate(key, [*required, *hosts], now)], key_pem)
 
 
 def _read(path: Path, what: str) -> str:

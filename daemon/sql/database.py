@@ -86,7 +86,7 @@ class DatabaseSecrets:
     password: str = field(repr=False)  # of this node's owner, for clients that come by TCP
     salt: Callable[[], bytes] = field(repr=False)  # for `query.pgwire.scram.stand_in`
     keep_salt: Callable[[], Awaitable[None]]  # runs beside the process: what was told once has to stay
-    pem: str = field(default="", repr=False)  # for TLS with clients from other machines
+    pem: str = field(default="", repr=False)  # the certificate that clients on other machines pin, with its key
     send_urls: Callable[[Callable[[Message], None]], Awaitable[None]] | None = None  # `Instances.send_urls`
 
 

@@ -1,16 +1,19 @@
 """A hosted node's end of the database tunnel: a loopback port whose connections lead to a trusted node's SQL port.
 
 The client's startup message is the tunnel's header, so a refusal arrives before any byte is relayed and the next
-trusted node can be tried. `daemon.sql.tunnel_server` is the other end, and decides who may log in.
+trusted node can be tried. `daemon.sql.tunnel_server` is the other end, and decides who may log in. It has to read
+that message, so a client's TLS ends here, and the link encrypts the rest of the way.
 """
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
 from collections import Counter
 from contextlib import suppress
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -20,6 +23,9 @@ from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, join_streams
 from mesh.names import NodeId
 from mesh.peers.peers import Peers
 from mesh.rpc.tunnel import Tunnel
+
+if TYPE_CHECKING:
+    from query.pgwire.certificates import ServerCertificates
 
 KIND = "sql.app"
 PORT_FILE = "sql-port"
@@ -45,9 +51,16 @@ ROLE_REFUSED, FULL, BAD_STARTUP = "sql.role", "limit.sql-tunnel", "sql.startup"
 SQLSTATES = {ROLE_REFUSED: "28000", FULL: "53300", BAD_STARTUP: "08P01"}
 CANNOT_CONNECT_NOW = "57P03"
 
-ENCRYPTION_REQUESTS = (struct.pack("!ii", 8, 80877103), struct.pack("!ii", 8, 80877104))
+SSL_REQUEST, GSS_REQUEST = ENCRYPTION_REQUESTS = struct.pack("!ii", 8, 80877103), struct.pack("!ii", 8, 80877104)
 CANCEL_REQUEST = struct.pack("!ii", 16, 80877102)
 """Followed by the process id and the secret key of a session."""
+
+
+class _Client:
+    """A local connection, whose stream is replaced when it starts TLS."""
+
+    def __init__(self, stream: ByteStream) -> None:
+        self.stream = stream
 
 
 class UntrustedTunnel:
@@ -64,6 +77,7 @@ class UntrustedTunnel:
         kept.write([str(self.port)])
         self._sessions: Counter[NodeId] = Counter()
         self._failed_at: dict[NodeId, float] = {}
+        self._certificates: ServerCertificates | None = None
 
     async def run(self) -> None:
         """Accept connections until cancelled."""
@@ -78,30 +92,57 @@ class UntrustedTunnel:
                     room.release()
                     await trio.sleep(0.1)
                 else:
-                    nursery.start_soon(self._serve, SocketByteStream.over(stream), room)
+                    nursery.start_soon(self._serve, _Client(SocketByteStream.over(stream)), room)
 
-    async def _serve(self, client: ByteStream, room: trio.Semaphore) -> None:
+    async def _serve(self, client: _Client, room: trio.Semaphore) -> None:
         try:
             with suppress(*BROKEN):  # the client has gone
                 await self._connect(client)
         finally:
             room.release()
-            await client.aclose()
+            await client.stream.aclose()
 
-    async def _connect(self, client: ByteStream) -> None:
+    async def _connect(self, client: _Client) -> None:
         try:
-            packet = await _read_startup(client)
+            packet = await self._read_startup(client)
             if packet.startswith(CANCEL_REQUEST):
                 return await self._cancel(packet)
             node_id, tunnel = await self._open(packet)
         except FreecloudError as error:
-            return await client.send_all(fatal_message(error))
+            return await client.stream.send_all(fatal_message(error))
         self._sessions[node_id] += 1
         try:
-            await join_streams(client, tunnel)
+            await join_streams(client.stream, tunnel)
         finally:
             self._sessions[node_id] -= 1
             await tunnel.aclose()
+
+    async def _read_startup(self, client: _Client) -> bytes:
+        """Return the startup message or cancel request. Accept TLS, and decline GSSAPI."""
+        with trio.move_on_after(STARTUP_S) as timeout:
+            while (packet := await _read_packet(client.stream)) in ENCRYPTION_REQUESTS:
+                if packet != SSL_REQUEST or not await self._encrypt(client, timeout):
+                    await client.stream.send_all(b"N")
+            return packet
+        raise UsageError("timed out waiting for the startup packet", code=BAD_STARTUP)
+
+    async def _encrypt(self, client: _Client, timeout: trio.CancelScope) -> bool:
+        """Accept a request for TLS and run the handshake. Return False if the request must be declined."""
+        from daemon.base.children import environment_of
+        from query.pgwire.certificates import ServerCertificates
+        from query.pgwire.tls import EncryptedStream, accept_tls
+
+        plain = client.stream
+        if not isinstance(plain, SocketByteStream):  # it is encrypted already
+            return False
+        certificates = self._certificates = self._certificates or ServerCertificates("", environment_of(os.environ))
+        left_s, timeout.deadline = timeout.relative_deadline, inf  # creating the certificate has its own timeout
+        is_possible = await certificates.prepare()
+        timeout.relative_deadline = left_s
+        if is_possible:
+            await plain.send_all(b"S")
+            client.stream = EncryptedStream(plain, await accept_tls(plain, certificates.choose))
+        return is_possible
 
     async def _open(self, packet: bytes) -> tuple[NodeId, Tunnel]:
         """Try the linked trusted nodes, nearest first, until one accepts or refuses the role."""
@@ -154,20 +195,13 @@ def fatal_message(error: FreecloudError) -> bytes:
     return b"E" + struct.pack("!i", len(body) + 4) + body
 
 
-async def _read_startup(client: ByteStream) -> bytes:
-    """Return the startup message or cancel request. Decline TLS and GSSAPI, because the link encrypts the session."""
-    with trio.move_on_after(STARTUP_S):
-        while True:
-            head = await _read(client, 4)
-            length = int.from_bytes(head, "big")
-            if not 8 <= length <= STARTUP_BYTES_MAX:
-                why = f"it has {length} bytes, and the limit on a hosted node is {STARTUP_BYTES_MAX}"
-                raise UsageError("invalid length of startup packet", why=why, code=BAD_STARTUP)
-            packet = head + await _read(client, length - 4)
-            if packet not in ENCRYPTION_REQUESTS:
-                return packet
-            await client.send_all(b"N")
-    raise UsageError("timed out waiting for the startup packet", code=BAD_STARTUP)
+async def _read_packet(client: ByteStream) -> bytes:
+    head = await _read(client, 4)
+    length = int.from_bytes(head, "big")
+    if not 8 <= length <= STARTUP_BYTES_MAX:
+        why = f"it has {length} bytes, and the limit on a hosted node is {STARTUP_BYTES_MAX}"
+        raise UsageError("invalid length of startup packet", why=why, code=BAD_STARTUP)
+    return head + await _read(client, length - 4)
 
 
 async def _read(client: ByteStream, size: int) -> bytes:

@@ -36,7 +36,7 @@ class Begin:
     key: bytes
     password: str  # of this node's owner, for clients that come by TCP
     salt: bytes  # see `query.pgwire.scram.stand_in`
-    pem: str  # a key and its certificate, for those from other machines; "": none can come
+    pem: str  # the key and certificate that clients on other machines pin; "" for a loopback port
     limits: WireLimits
     memory_bytes_max: int
     idle_s: int  # so long nobody has to be connected before the process ends

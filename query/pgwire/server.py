@@ -8,7 +8,6 @@ from __future__ import annotations
 import hmac
 import logging
 import secrets
-import ssl
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -27,6 +26,7 @@ from query.backend import Session
 from query.channel.statement_counts import private_counter
 from query.limits import Limit
 from query.pgwire import replies
+from query.pgwire.certificates import ServerCertificates
 from query.pgwire.conversation import Conversation
 from query.pgwire.framing import FatalError
 from query.pgwire.idleness import IdleWatch
@@ -83,9 +83,9 @@ class MakeSession(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """The server's TLS context and channel binding data."""
+    """The server's certificates and channel binding data."""
 
-    context: ssl.SSLContext
+    certificates: ServerCertificates
     binding: bytes = b""  # the hash of the certificate, if logins may be bound to it; not for Ed25519
 
 
@@ -357,9 +357,14 @@ class PgServer:
                 if (relayed := self._relayed.get((opening.process, opening.key))) is not None:
                     await relayed.cancel()
                 return None
-            elif isinstance(opening, SslRequest) and self._tls is not None and not line.client.is_encrypted:
+            elif (
+                isinstance(opening, SslRequest)
+                and self._tls is not None
+                and not line.client.is_encrypted
+                and await self._tls.certificates.prepare()
+            ):
                 await line.send(b"S")
-                await line.encrypt(self._tls.context)
+                await line.encrypt(self._tls.certificates.choose)
             else:
                 await line.send(b"N")
 

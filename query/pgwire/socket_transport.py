@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import logging
-import ssl
+import socket
 from collections.abc import Callable
 from math import inf
 
 import trio
 
 from mesh.http.reactor import Reactor, ReactorStream
-from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, TlsStream, endpoints_of, send_within
+from mesh.http.streams import BROKEN, ByteStream, SocketByteStream, endpoints_of, send_within
+from mesh.http.tls_choice import ChooseContext
 from query.pgwire.framing import FatalError
 from query.pgwire.login import Client
+from query.pgwire.tls import EncryptedReactorStream, EncryptedStream, TlsSession, accept_tls
 from query.pgwire.transport import Answer, ClientGone, ClientIdleTimeout, Stalled
 
 logger = logging.getLogger(__name__)
@@ -39,8 +41,9 @@ class SocketTransport:
             endpoints.client[0] if endpoints.client is not None else "",
             endpoints.peer.uid if endpoints.peer is not None else None,
         )
-        self._socket: trio.SocketStream = stream
-        self._stream: ByteStream = stream
+        self._socket = socket.socket(stream.socket.family, socket.SOCK_STREAM, fileno=stream.socket.detach())
+        self._stream: ByteStream = SocketByteStream(self._socket)
+        self._tls: TlsSession | None = None
         self._stalled_s = stalled_s
         self._waiting: trio.CancelScope | None = None
         self._is_ending = False
@@ -51,25 +54,27 @@ class SocketTransport:
         self._came = b""  # while the task slept
         self.closed = trio.Event()
 
-    async def encrypt(self, context: ssl.SSLContext) -> None:
-        """The client speaks TLS from now on."""
-        stream: trio.SSLStream[trio.SocketStream] = trio.SSLStream(
-            self._socket, context, server_side=True, https_compatible=True
-        )
-        self._stream = TlsStream(stream)
-        self.client = Client(self.client.address, self.client.uid, is_encrypted=True)
+    async def encrypt(self, choose: ChooseContext) -> None:
+        """Run the TLS handshake, and encrypt everything from now on."""
+        plain = SocketByteStream(self._socket)
         try:
-            await stream.do_handshake()
+            self._tls = await accept_tls(plain, choose)
         except BROKEN as error:
             raise ClientGone from error
+        self._stream = EncryptedStream(plain, self._tls)
+        self.client = Client(self.client.address, self.client.uid, is_encrypted=True)
 
     def settle(self, reactor: Reactor | None) -> None:
         """Nothing but messages will come: wait for them in the cheapest way."""
-        if not self.client.is_encrypted:
-            try:
-                self._stream = SocketByteStream.over(self._socket) if reactor is None else reactor.adopt(self._socket)
-            except OSError as error:  # the kernel watches no more connections for this user
-                raise ClientGone from error
+        if reactor is None:
+            return
+        try:
+            if self._tls is None:
+                self._stream = ReactorStream(self._socket, reactor)
+            else:
+                self._stream = EncryptedReactorStream(self._socket, reactor, self._tls)
+        except OSError as error:  # the kernel watches no more connections for this user
+            raise ClientGone from error
 
     def call_when_gone(self, on_gone: Callable[[], None]) -> None:
         """Have this called once if the client goes while nobody waits for it, where that can be noticed."""

@@ -88,7 +88,8 @@ def test_the_password_of_an_app_that_was_removed_lets_nobody_in_and_its_tables_s
     first, second = guestbook.nodes
     found = first.run("apps", "exec", "guestbook", "--", "python", "-c", "import os; print(os.environ['DATABASE_URL'])")
     url = next(word for word in found.out.split() if word.startswith("postgresql://"))
-    assert psql(url, "SELECT current_user, current_schema") == "app_guestbook|app_guestbook\n"
+    for mode in ("disable", "require"):
+        assert psql(f"{url}?sslmode={mode}", "SELECT current_user, current_schema") == "app_guestbook|app_guestbook\n"
     done = second.run("apps", "remove", "guestbook")
     assert done.status == 0 and "deleted release 1" in done.out and "schema app_guestbook stay" in done.out, done
     refused = subprocess.run(["psql", url, "-c", "SELECT 1"], capture_output=True, text=True)

@@ -19,7 +19,8 @@ import psycopg
 import pytest
 
 from bench.processes import pss_mib
-from daemon.sql.untrusted_tunnel import ENCRYPTION_REQUESTS, SESSIONS_MAX
+from daemon.sql.untrusted_tunnel import GSS_REQUEST, SESSIONS_MAX, SSL_REQUEST
+from mesh.security.tls import join_context
 from query.pgwire.requests import startup
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.hosted import PORT, Service, variables_in
@@ -174,21 +175,39 @@ def test_an_app_cannot_use_another_apps_role(world: World) -> None:
 def test_the_last_of_two_users_in_a_startup_message_is_checked(world: World) -> None:
     body = struct.pack("!i", 3 << 16) + b"user\0app_mine\0user\0app_other\0database\0freecloud\0\0"
     with world.connect_raw() as raw:
-        for request in ENCRYPTION_REQUESTS:
+        for request, reply in ((GSS_REQUEST, b"N"), (SSL_REQUEST, b"S")):
             raw.sendall(request)
-            assert raw.recv(1) == b"N"
-        raw.sendall(struct.pack("!i", len(body) + 4) + body)
-        answer = raw.makefile("rb").read()
+            assert raw.recv(1) == reply
+        with join_context().wrap_socket(raw, suppress_ragged_eofs=False) as encrypted:
+            encrypted.sendall(SSL_REQUEST)
+            assert encrypted.recv(1) == b"N"
+            encrypted.sendall(struct.pack("!i", len(body) + 4) + body)
+            answer = encrypted.makefile("rb").read()
     assert answer.startswith(b"E")
     assert b"\0C28000\0Mrole 'app_other'" in answer
 
 
-def test_a_query_can_be_cancelled(world: World) -> None:
+@pytest.mark.parametrize("sslmode", ["disable", "prefer", "require"])
+def test_the_database_port_has_tls_for_clients_that_ask(world: World, sslmode: str) -> None:
+    with world.connect(sslmode=sslmode) as connection:
+        assert connection.pgconn.ssl_in_use == (sslmode != "disable")
+        assert connection.execute("SELECT %s::text", [text := "ab" * 200_000]).fetchone() == (text,)
+
+
+def test_an_app_gets_the_parts_of_its_database_url(world: World) -> None:
+    given = environment_of(world.service, "mine")
+    names = {"host": "HOST", "port": "PORT", "dbname": "NAME", "user": "USER", "password": "PASSWORD"}
+    parts = {key: given[f"FREECLOUD_DB_{name}"] for key, name in names.items()}
+    assert parts == psycopg.conninfo.conninfo_to_dict(given["DATABASE_URL"])
+
+
+@pytest.mark.parametrize("method", ["cancel", "cancel_safe"])  # only the second uses TLS
+def test_a_query_can_be_cancelled(world: World, method: str) -> None:
     finished = threading.Event()
 
     def cancel() -> None:
         while not finished.wait(0.1):
-            world.service.machine.namespace.call(connection.cancel)
+            world.service.machine.namespace.call(getattr(connection, method))
 
     with world.connect() as connection:
         thread = threading.Thread(target=cancel)

@@ -21,6 +21,7 @@ from daemon.config.tls import SELF_SIGNED, ApiTls, certificate_warnings, derive_
 from mesh.errors import UsageError
 from mesh.http.client_hello import ClientHello
 from mesh.security.identity import create_identity
+from mesh.security.self_signed import create_certificate
 from tests.e2e.certificates import PEM, Authority
 from tests.unit.daemon.test_loaded import AT_START, loaded_by
 
@@ -144,7 +145,7 @@ def test_the_self_signed_certificate_is_replaced_only_for_a_reason(tmp_path, ide
         return self_signed(key_pem, stored, required, ["198.51.100.7"])["chain_pem"].encode() == pem
 
     def created(days_ago: int, by=key) -> bytes:
-        return certificate_tool._create(by, [NAME], datetime.now(UTC) - timedelta(days_ago)).public_bytes(PEM)
+        return create_certificate(by, [NAME], datetime.now(UTC) - timedelta(days_ago)).public_bytes(PEM)
 
     fresh = created(0)
     assert is_kept(fresh)

@@ -147,8 +147,9 @@ async def test_by_tcp_the_owners_password_is_asked_for_and_wrong_ones_are_counte
 ) -> None:
     ping_often(monkeypatch)
     async with served(tmp_path) as node:
-        place = {"host": "127.0.0.1", "port": str(node.port)}
-        assert await node.ask("one", password="word of the owner", **place) == "1"
+        place = {"host": "127.0.0.1", "port": str(node.port), "sslmode": "require"}  # "prefer" would try twice
+        for mode in ("require", "disable"):
+            assert await node.ask("one", password="word of the owner", **place | {"sslmode": mode}) == "1"
         for wrong in ({"password": "another"}, {"user": "nobody", "password": "word of the owner"}):
             with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
                 await node.ask("one", **place, **wrong)

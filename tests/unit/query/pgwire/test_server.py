@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import ssl
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import trio
 
 from query.errors import SqlError
 from query.pgwire import requests
+from query.pgwire.certificates import ServerCertificates
 from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import Columns, Done, Failed, TextRows
 from query.pgwire.limits import WireLimits
@@ -321,14 +321,11 @@ def certificate(folder: Path) -> tuple[Tls, Path]:
         .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
         .sign(key, hashes.SHA256())
     )
-    chain, secret = folder / "certificate.pem", folder / "key.pem"
-    chain.write_bytes(made.public_bytes(serialization.Encoding.PEM))
-    secret.write_bytes(
-        key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    )
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(chain, secret)
-    return Tls(context, hashlib.sha256(made.public_bytes(serialization.Encoding.DER)).digest()), chain
+    chain, pem = folder / "certificate.pem", serialization.Encoding.PEM
+    chain.write_bytes(made.public_bytes(pem))
+    secret = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    binding = hashlib.sha256(made.public_bytes(serialization.Encoding.DER)).digest()
+    return Tls(ServerCertificates(chain.read_text() + secret.decode()), binding), chain
 
 
 async def test_a_crowd_leaves_a_few_at_a_time_and_others_are_answered_meanwhile(

@@ -1,4 +1,4 @@
-"""`freecloud init`: detect the app in a folder, and write the app.yaml that `freecloud deploy` would choose.
+"""`freecloud init`: detect the app in a folder, and write its app.yaml by the newest rules that the mesh supports.
 
 If a node is running, the command also checks whether the app is already deployed.
 """
@@ -6,17 +6,33 @@ If a node is running, the command also checks whether the app is already deploye
 from __future__ import annotations
 
 import argparse
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli import output
 from cli.options import client_of, common
-from cli.project.deployed_app import URL, check_same_project, find_app, names_external_database, own_secrets
+from cli.project.deployed_app import (
+    URL,
+    check_same_project,
+    find_app,
+    mesh_rules,
+    names_external_database,
+    namesake_warnings,
+    own_secrets,
+)
 from cli.project.manifest_file import find_manifest
 from mesh.errors import ConflictError, RefusedError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
+
+
+class _Deployed(NamedTuple):
+    app: App | None
+    secrets: list[str]  # the names of its own
+    rules: int  # the highest version of the detection rules that the mesh supports
+    namesakes: list[str]  # warnings about other apps of this project
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -27,8 +43,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    from cli.project.detection import chooses, detect_folder, report
+    from cli.project.detection import chooses, detect_folder, folder_name, report
     from daemon.apps.detection.detect import check_name
+    from daemon.apps.detection.rules import app_names
 
     folder = Path(options.folder)
     if not options.folder or not folder.is_dir():
@@ -37,13 +54,17 @@ def run(options: argparse.Namespace) -> int:
     if existing is not None and not options.force:
         raise ConflictError(f"{existing} already exists", hint="deploy it with `freecloud deploy`, or add --force")
     name = "" if options.name is None else check_name(options.name)
-    found = detect_folder(folder, name=name, arguments=None)
-    app, secrets = _ask_node(options, found["name"])
+    app, secrets, rules, namesakes = _ask_node(
+        options, name or next(iter(app_names(folder_name(folder), "", "")), ""), folder
+    )
+    detect = partial(detect_folder, folder, name=name, arguments=None, rules=rules, newest_rules=rules, secrets=secrets)
+    found = detect()
     if not name and (existing is None or (app and app.get("project"))):  # the existing manifest may have deployed it
         check_same_project(app, folder)
     if chooses(found, "database") and not (app and app.get("database")) and (place := _own_url(folder, secrets)):
-        found = detect_folder(folder, name=name, database=False, arguments=None)
+        found = detect(database=False)
         found["warnings"].append(f"the app gets no built-in database, because {place}")
+    found["warnings"] += namesakes
     assert found["manifest"] is not None
     path = existing or folder / "app.yaml"
     if path.is_symlink():  # replace the link, and leave the file that it points to
@@ -58,15 +79,20 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _ask_node(options: argparse.Namespace, name: str) -> tuple[App | None, list[str]]:
-    """Return the deployed app and the names of its own secrets, as far as a node can tell."""
+def _ask_node(options: argparse.Namespace, name: str, folder: Path) -> _Deployed:
+    """Find out what a node can tell about the app. Without a node, the app counts as new."""
+    from daemon.apps.detection.project import RULES
+
     try:
-        client = client_of(options)
-        return find_app(client, name), own_secrets(client, name)
+        if name:  # otherwise detection reports that the folder gives no name
+            client = client_of(options)
+            app = find_app(client, name)
+            namesakes = [] if app or options.name else namesake_warnings(client, name, folder)
+            return _Deployed(app, own_secrets(client, name), mesh_rules(client), namesakes)
     except (UnavailableError, RefusedError) as error:
         if error.stable_code != "daemon.absent":
             output.warn(f"cannot check whether {name} is deployed already: {error.what}")
-        return None, []
+    return _Deployed(None, [], RULES, [])
 
 
 def _own_url(folder: Path, secrets: list[str]) -> str:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from daemon.documents.apps import App
 
 URL = "DATABASE_URL"
+APPS_SEARCHED_MAX = 200
 _EXTERNAL = re.compile(r"(?!sqlite)[^/]*://(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))")
 
 
@@ -57,6 +58,29 @@ def check_same_project(app: App | None, folder: Path) -> None:
         name = app["name"]
         hint = f"choose another name with `--name OTHER`, or replace that app with `--name {name}`"
         raise ConflictError(f"an app named {name} already exists", why=why, hint=hint)
+
+
+def mesh_rules(client: Client) -> int:
+    """Return the highest version of the detection rules that the mesh supports."""
+    from daemon.apps.detection.rules import newest_rules
+
+    return newest_rules(client.get("/v1/status")["mesh"].get("feature_level"))
+
+
+def namesake_warnings(client: Client, name: str, folder: Path) -> list[str]:
+    """Warn that a new app's project already has an app, as when CI checks it out into a folder of another name."""
+    from cli.project.identity import project_ids
+
+    ids = project_ids(folder)
+    apps = (find_app(client, app["name"]) for app in client.get("/v1/apps")["apps"][:APPS_SEARCHED_MAX])
+    same = sorted((app["kind"] != "web", app["name"]) for app in apps if app and app.get("project") in ids)
+    if not same:
+        return []
+    names = [other for _, other in same]
+    return [
+        f"this project is already deployed as {', '.join(names)}; {name} is a separate app, without its secrets and "
+        f"data; to update {names[0]} instead, pass `--name {names[0]}`"
+    ]
 
 
 def check_database_kept(client: Client, name: str) -> None:

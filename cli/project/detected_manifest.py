@@ -13,11 +13,14 @@ from cli.project.deployed_app import (
     check_same_project,
     find_app,
     foreign_origin,
+    mesh_rules,
     names_external_database,
+    namesake_warnings,
     own_secrets,
 )
-from cli.project.detection import chooses, detect_folder, report
+from cli.project.detection import chooses, detect_folder, folder_name, report
 from cli.project.identity import with_project
+from daemon.apps.detection.rules import app_names, rules_of
 from daemon.client import Client
 from mesh.errors import ConflictError
 
@@ -28,20 +31,37 @@ if TYPE_CHECKING:
 def detected_manifest(options: argparse.Namespace, client: Client, folder: Path, values: dict[str, str]) -> str:
     """Choose a manifest for the folder and report the choice."""
     name, process = options.name or "", options.process or ""
-    detect = partial(detect_folder, folder, name=name, process=process, arguments=_repeated(options))
+    names = app_names(folder_name(folder), name, process)
+    known, newest = next(filter(None, (find_app(client, one) for one in names)), None), mesh_rules(client)
+    detect = partial(
+        detect_folder,
+        folder,
+        name=name,
+        process=process,
+        arguments=_repeated(options),
+        rules=rules_of(known, newest),
+        newest_rules=newest,
+    )
     found = detect()
     app, main_name = find_app(client, found["name"]), found["main_app"]
     if not name:
         check_same_project(app, folder)
     main = find_app(client, main_name) if main_name else None
-    secrets = own_secrets(client, found["name"]) if main or chooses(found, "database") else []
+    secrets = own_secrets(client, found["name"])
+    if secrets or values:
+        detect = partial(detect, secrets=[*secrets, *values])
+        found = detect()
     if chooses(found, "database"):
         has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
         if has_own or (main and main.get("database") != main_name):
             found = detect(database=False)
         elif main and name != f"{main_name}-{process.replace('_', '-')}":
             _check_main_app(main, folder, process)
-    if main and (lacking := sorted({*own_secrets(client, main["name"])} - {*secrets, *values})):
+    if not name and known is None:
+        found["warnings"] += namesake_warnings(client, found["name"], folder)
+    generated = "".join(choice["value"] for choice in found["choices"] if choice["key"] == "generated_secrets")
+    given = {*secrets, *values, *generated.strip("[]").split(", ")}
+    if main and (lacking := sorted({*own_secrets(client, main["name"])} - given)):
         found["warnings"].append(
             f"{found['name']} lacks variables that {main_name} has: {', '.join(lacking)}; pass the same --env-file"
         )

@@ -3,49 +3,83 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from cli import output
 from cli.options import read_text
 from cli.project.source_files import select
 from daemon.apps.detection.detect import detect
-from daemon.apps.detection.project import DEPTH_MAX, MARKERS, TEXT_BYTES_MAX
+from daemon.apps.detection.languages import MORE_MARKERS
+from daemon.apps.detection.project import MARKERS, RULES, TEXT_BYTES_MAX, Project, TextsNeeded
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 
-CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts")
+CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts", ".go", ".sh", ".lock", ".prisma")
 
 
 def detect_folder(
-    folder: Path, *, name: str = "", process: str = "", database: bool = True, arguments: Sequence[str] | None = ()
+    folder: Path,
+    *,
+    name: str = "",
+    process: str = "",
+    database: bool = True,
+    arguments: Sequence[str] | None = (),
+    rules: int = RULES,
+    newest_rules: int = RULES,
+    secrets: Collection[str] = (),
 ) -> Detection:
     """Detect the app from the files that a deploy would upload. See `detect` for the arguments.
 
     Raises:
         UsageError: A file is unreadable or has a mistake, or nothing shows how to start the app.
     """
-    is_project = any((folder / marker).exists() for marker in MARKERS)  # another folder is not walked
-    paths = _paths(folder, DEPTH_MAX) if is_project else []
-    is_complete = False
-    folder_name = Path(os.path.abspath(folder)).name  # noqa: PTH100 (the name that the user sees, not a link's target)
+    is_project = any((folder / marker).exists() for marker in (*MARKERS, *MORE_MARKERS))  # another is not walked
+    paths = _paths(folder, folder) if is_project else []
     texts: dict[str, str] = {}
     while True:
         try:
             found = detect(
-                folder_name, paths, texts, name=name, process=process, database=database, arguments=arguments
+                folder_name(folder),
+                paths,
+                texts,
+                name=name,
+                process=process,
+                database=database,
+                arguments=arguments,
+                rules=rules,
+                newest_rules=newest_rules,
+                secrets=secrets,
             )
         except UsageError as error:
             if error.stable_code != "detect.invalid" or folder == Path():
                 raise
             what = f"{folder}{os.sep}{error.what}"
             raise UsageError(what, why=error.why, hint=error.hint, code=error.stable_code) from error
-        if found["wanted"]:
-            texts.update({path: _read(folder / path) for path in found["wanted"]})
-        elif chooses(found, "runtime") and not is_complete:  # a static site publishes files at any depth
-            paths, is_complete = _paths(folder, None), True
-        else:
+        if not found["wanted"]:
             return found
+        texts.update({path: _read(folder / path, is_needed=_is_needed(path, rules)) for path in found["wanted"]})
+
+
+def manifest_advice(text: str, path: Path, source: Path, secrets: Collection[str]) -> list[str]:
+    """Compare a valid manifest with the files of its source folder, and return the warnings."""
+    from daemon.apps.detection.advice import manifest_warnings
+
+    try:
+        paths = _paths(source, path.parent)
+    except (UsageError, OSError):
+        return []  # packing the source reports the problem
+    texts: dict[str, str] = {}
+    while True:
+        try:
+            return manifest_warnings(Project(paths, texts), text, str(path), secrets)
+        except TextsNeeded as needed:
+            texts.update({name: _read(source / name, is_needed=False) for name in needed.paths})
+
+
+def folder_name(folder: Path) -> str:
+    """Return the name that the user sees, which is not that of a link's target."""
+    return Path(os.path.abspath(folder)).name  # noqa: PTH100
 
 
 def chooses(found: Detection, key: str) -> bool:
@@ -53,14 +87,24 @@ def chooses(found: Detection, key: str) -> bool:
     return any(choice["key"] == key for choice in found["choices"])
 
 
-def _paths(folder: Path, depth_max: int | None) -> list[str]:
-    return [file.path.relative_to(folder).as_posix() for file in select(folder, folder, depth_max=depth_max).files]
+def _paths(folder: Path, project: Path) -> list[str]:
+    return [file.path.relative_to(folder).as_posix() for file in select(folder, project).files]
 
 
-def _read(path: Path) -> str:
+def _is_needed(path: str, rules: int) -> bool:
+    """Return whether a file lists commands or packages, so that a deploy cannot do without all of it."""
+    names = (*MARKERS, "angular.json", ".txt", *(("render.yaml", "render.yml") if rules > 1 else ()))
+    return path.endswith(names) and not path.endswith("runtime.txt")
+
+
+def _read(path: Path, *, is_needed: bool) -> str:
     """Read a file. Source code is only searched for patterns, so its start is enough, in any encoding."""
     if path.suffix not in CODE:
-        return read_text(path, TEXT_BYTES_MAX)
+        try:
+            return read_text(path, TEXT_BYTES_MAX)
+        except UsageError:
+            if is_needed:
+                raise
     with path.open("rb") as file:
         return file.read(TEXT_BYTES_MAX).decode(errors="replace")
 

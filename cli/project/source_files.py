@@ -51,22 +51,21 @@ class Selection(NamedTuple):
     warnings: list[str]
 
 
-def select(source: Path, project: Path, *, depth_max: int | None = None) -> Selection:
+def select(source: Path, project: Path) -> Selection:
     """List the files to pack. A source that is ignored as a whole, such as a build folder, is packed anyway.
 
     Args:
         project: The manifest's folder. Outside a repository, `.gitignore` files are read from there downwards.
-        depth_max: List only paths with at most this many components.
 
     Raises:
         UsageError: There are too many files, or one is special, or a link is broken, loops or leads too far.
     """
     ignores = Ignores.of(source, project)
-    walk = _Walk(source, project, ignores, depth_max)
+    walk = _Walk(source, project, ignores)
     kept = [] if ignores.folder_is_ignored else list(walk.files())
     if any(file.path.name not in PLACEHOLDERS for file in kept):
         return Selection(kept, walk.warnings)
-    walk = _Walk(source, project, ignores.as_source(), depth_max)
+    walk = _Walk(source, project, ignores.as_source())
     files = list(walk.files())
     if extra := len(files) - len(kept):
         count = output.count(extra, "ignored file")
@@ -93,10 +92,9 @@ class _Folder(NamedTuple):
 class _Walk:
     """Walks an app's source folder to find the files that a deploy uploads, skipping ignored ones."""
 
-    def __init__(self, source: Path, project: Path, ignores: Ignores, depth_max: int | None) -> None:
+    def __init__(self, source: Path, project: Path, ignores: Ignores) -> None:
         self._top = _Folder(source, source.resolve(), ignores, ())
         self._project = project.resolve()
-        self._depth_max = depth_max
         self._boundary: _Boundary | None = None
         self.left_out: list[Path] = []
         self.warnings: list[str] = []
@@ -112,7 +110,7 @@ class _Walk:
                     if count > ENTRIES_MAX:
                         raise UsageError(f"source folder {source} has more than {ENTRIES_MAX} files", hint=TOO_MUCH)
                     yield entry
-                elif self._depth_max is None or len(entry.path.parts) - len(source.parts) < self._depth_max:
+                else:
                     linked_folders += bool(entry.linked_from)
                     if linked_folders > LINKED_FOLDERS_MAX:
                         what = f"the symbolic links in {source} lead to more than {LINKED_FOLDERS_MAX} folders"
@@ -142,6 +140,9 @@ class _Walk:
     def _follow(self, folder: _Folder, name: str) -> Iterator[SourceFile | _Folder]:
         """Yield the target of a link, unless it is ignored."""
         path = folder.path / name
+        if ignored := self._missing_ignored_target(folder.real / name):
+            self.warnings.append(f"{path} is left out of the deploy, because it links to ignored {ignored}")
+            return
         target = _target_of(path, folder.real / name)
         linked_from = (*folder.linked_from, folder.real)
         if any(place.is_relative_to(target) for place in linked_from):
@@ -163,6 +164,24 @@ class _Walk:
             yield _Folder(path, target, folder.ignores.follow(name, ignores), linked_from)
         else:
             yield _regular(path, target)
+
+    def _missing_ignored_target(self, link: Path) -> Path | None:
+        """Return the ignored path in which a broken link's target would be, as in a clone that has no `.venv` yet."""
+        if os.path.exists(link):  # noqa: PTH110 (Path.exists raises in a closed folder)
+            return None
+        target = Path(os.path.realpath(link))
+        place, ignores = self._top.real, self._top.ignores
+        if not target.is_relative_to(place):
+            self._boundary = self._boundary or _boundary_of(place, self._project)
+            place, ignores = self._boundary.top, self._boundary.ignores
+        if not target.is_relative_to(place):  # an absolute link that was made on another machine
+            return next((part for part in (target, *target.parents) if _is_built_in(part, True)), None)
+        for part in target.relative_to(place).parts:
+            place /= part
+            if _is_left_out(place, True, ignores) or (place == target and _is_left_out(place, False, ignores)):
+                return place
+            ignores = ignores.enter(part)
+        return None
 
 
 class _Boundary(NamedTuple):

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING
 
 from cli import output
 from cli.options import client_of
-from cli.project.deployed_app import own_secrets
-from cli.project.detection import chooses, detect_folder, report
+from cli.project.deployed_app import mesh_rules, own_secrets
+from cli.project.detection import chooses, detect_folder, folder_name, report
 from cli.project.identity import project_ids
 from cli.providers import sites_files
 from cli.providers.connect import Connector
 from cli.providers.sites_build import build_site
+from daemon.apps.detection.rules import app_names
 from daemon.client import Client
 from daemon.providers.sites import SiteRequest, find_site, publish_site
 from daemon.providers.sites_source import StaticApp, read_static_app
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
     from daemon.documents.apps import Plan, Site, SiteLine, Step
 
 NETLIFY_CREDITS = "each deploy that changes the site uses 15 Netlify credits; the free plan has 300 a month"
+CURRENT_RULES = "-2"
+"""Ends the project id of a site that was detected by version 2 of the rules; its record has no other place for that."""
+
 PROVIDER_FILES = {"vercel": ("vercel.json",), "netlify": ("netlify.toml", "_redirects", "_headers")}
 
 
@@ -47,12 +51,17 @@ class Project:
 
 def deploy_site(options: argparse.Namespace, project: Project) -> int:
     provider = find_provider(options.provider, "sites")
-    app = _static_app(options, project, provider)
+    app, rules = _static_app(options, project, provider)
     builds = bool(app.install or app.build) and not options.no_build
     client = client_of(options)
     record = find_site(client, app.name, provider.name)
     ids = project_ids(project.folder) if project.manifest is None else [""]
-    if record and project.manifest is None and not options.name and record["project"] not in ids:
+    if (
+        record
+        and project.manifest is None
+        and not options.name
+        and (record["project"] or "").removesuffix(CURRENT_RULES) not in ids
+    ):
         why = f"it was deployed from {'another project' if record['project'] else 'a manifest'}"
         hint = f"choose another name with `--name OTHER`, or replace that site with `--name {app.name}`"
         raise ConflictError(f"a site named {app.name} already exists at {provider.title}", why=why, hint=hint)
@@ -82,18 +91,21 @@ def deploy_site(options: argparse.Namespace, project: Project) -> int:
 
         on_wait.set(output.note)
         say(f"publishing {output.count(len(files), 'file')} at {provider.title}")
-        url = publish_site(client, session, SiteRequest(app.name, files, app.spa, ids[0]), progress=say)
+        origin = ids[0] + CURRENT_RULES * (rules > 1)
+        url = publish_site(client, session, SiteRequest(app.name, files, app.spa, origin), progress=say)
     say(f"{app.name} is live at {provider.title}", url)
     return 0
 
 
-def _static_app(options: argparse.Namespace, project: Project, provider: Provider) -> StaticApp:
-    """Read or detect the manifest, and refuse an app that needs a server."""
+def _static_app(options: argparse.Namespace, project: Project, provider: Provider) -> tuple[StaticApp, int]:
+    """Read or detect the manifest, and refuse an app that needs a server. Also return the rules that detected it."""
+    rules = 0
     text, why = project.manifest, f"{project.manifest_path} does not have `runtime: static`"
     if text is None:
-        found = detect_folder(project.folder, name=options.name or "", database=False)
+        rules, newest = _site_rules(options, project.folder, provider)
+        found = detect_folder(project.folder, name=options.name or "", database=False, rules=rules, newest_rules=newest)
         text, why = found["manifest"] or "", f"this is {found['summary']}"
-        found["choices"] = [choice for choice in found["choices"] if choice["key"] != "resources"]
+        found["choices"] = [choice for choice in found["choices"] if choice["key"] not in ("resources", "versions")]
         if options.json:
             for warning in found["warnings"]:
                 output.warn(warning)
@@ -105,7 +117,18 @@ def _static_app(options: argparse.Namespace, project: Project, provider: Provide
         raise UsageError(f"{provider.title} can host only static sites", why=why, hint=hint, code="site.not-static")
     if project.manifest is not None and app.unused_keys:
         output.warn(f"these keys have no effect at {provider.title}: {', '.join(app.unused_keys)}")
-    return replace(app, name=options.name or app.name)
+    return replace(app, name=options.name or app.name), rules
+
+
+def _site_rules(options: argparse.Namespace, folder: Path, provider: Provider) -> tuple[int, int]:
+    """Return the detection rules for a site, which keeps those of its first deploy, and the mesh's newest."""
+    client = client_of(options)
+    newest = mesh_rules(client)
+    for name in app_names(folder_name(folder), options.name or "", ""):
+        record = find_site(client, name, provider.name)
+        if record and not (record["project"] or "").endswith(CURRENT_RULES):
+            return 1, newest
+    return newest, newest
 
 
 def _build_secrets(client: Client, app: StaticApp, values: Mapping[str, str]) -> dict[str, str]:

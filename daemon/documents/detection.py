@@ -9,7 +9,7 @@ class DetectedKey(TypedDict):
     """One key of an app manifest that was guessed from a project's files, with its value and the reason."""
 
     key: str  # Manifest key
-    value: str  # Its value, as YAML
+    value: str  # Its value, as YAML; passwords in `env` appear as ****
     reason: str  # Why this value was chosen
 
 
@@ -19,7 +19,7 @@ class Detection(TypedDict):
     manifest: str | None  # Text of an app.yaml; null while `wanted` is not empty
     name: str  # App name
     main_app: str | None  # Name of the project's main app, if this is a further process type; otherwise null
-    processes: list[str]  # Process types of the Procfile that can be deployed, the default one first
+    processes: list[str]  # Process types of the Procfile or render.yaml that can be deployed, the default one first
     summary: str  # What was found, such as "a Flask app"
     choices: list[DetectedKey]  # The manifest's keys, with reasons
     warnings: list[str]  # Things to know before deploying, one sentence each

@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from cli.project.identity import with_project
 from mesh.errors import EXIT_STATUS, ConflictError, UsageError
 from tests.e2e.cluster import Daemon, Done, cluster, freecloud, wait_until
 from tests.unit.cli.test_pack import write
@@ -278,6 +279,50 @@ def test_a_project_does_not_replace_another_whose_folder_has_the_same_name(node:
     run_in(one, node, "deploy")
     assert "from a manifest" in plan("clone", CONFLICT)
     node.client.delete("/v1/apps/backend")
+
+
+def test_a_checkout_under_another_name_is_told_of_the_projects_app(node: Daemon, tmp_path: Path) -> None:
+    git = {".git/HEAD": "ref: refs/heads/main", ".git/config": '[remote "origin"]\nurl = git@git.example.test:me/till'}
+    for folder in ("till", "checkout"):
+        write(tmp_path / folder, {"Procfile": "web: python app.py", "app.py": APP, **git})
+    assert "already deployed" not in run_in(tmp_path / "till", node, "deploy").err
+    assert "already deployed" not in run_in(tmp_path / "checkout", node, "deploy", "--name", "staging", "--plan").err
+    for words in (["deploy", "--plan"], ["init"]):
+        said = run_in(tmp_path / "checkout", node, *words).err
+        assert "already deployed as till" in said
+        assert "`--name till`" in said
+    node.client.delete("/v1/apps/till")
+
+
+def test_render_yaml_applies_to_a_new_app_and_only_after_init_to_an_earlier_one(node: Daemon, tmp_path: Path) -> None:
+    blueprint = """
+        services:
+          - type: web
+            runtime: python
+            buildCommand: echo built > built.txt
+            startCommand: python app.py
+            envVars: [{key: SECRET_KEY, generateValue: true}, {key: MODE, value: live}]
+    """
+    files = {"render.yaml": blueprint, "Procfile": "web: python app.py", "app.py": APP}
+    for name in ("fresh", "earlier"):
+        write(tmp_path / name, files)
+    run_in(tmp_path / "fresh", node, "deploy")
+    seen = seen_by(node, "fresh")
+    assert ("built.txt" in seen["files"], seen["env"]["MODE"], len(seen["env"]["SECRET_KEY"])) == (True, "live", 64)
+    assert node.client.get("/v1/apps/fresh")["detection"] == 2
+
+    earlier = tmp_path / "earlier"
+    write(earlier, {"old.yaml": with_project(f"name: earlier\ncommand: python app.py\n{QUICK}", earlier)})
+    assert "add `build: " in run_in(earlier, node, "deploy", "--manifest", "old.yaml").err
+    assert "run `freecloud init`: `build: " in run_in(earlier, node, "deploy").err
+    assert ("MODE" in seen_by(node, "earlier")["env"], node.client.get("/v1/apps/earlier")["detection"]) == (False, 1)
+    for name in ("fresh", "earlier"):
+        answer = node.client.post("/v1/apps/detect", {"folder": name, "files": [], "texts": files})
+        assert ("MODE: live" in answer["manifest"]) == (name == "fresh")
+    assert "MODE: live" in run_in(earlier, node, "init").err
+    assert "render.yaml" not in run_in(earlier, node, "deploy", "--plan").err
+    for name in ("fresh", "earlier"):
+        node.client.delete(f"/v1/apps/{name}")
 
 
 def test_the_suggested_command_for_a_worker_works(node: Daemon, tmp_path: Path) -> None:

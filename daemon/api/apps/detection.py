@@ -8,6 +8,7 @@ import trio
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.views import app_document
 from daemon.documents.detection import Detection
 from daemon.web.validation import schema, strings_of
 from mesh.errors import ExhaustedError
@@ -27,15 +28,21 @@ DETECT = schema(
 
 async def detect_app(call: Call) -> Detection:
     from daemon.apps.detection.detect import detect  # loaded on first use, to keep an idle node small
+    from daemon.apps.detection.rules import app_names, newest_rules, rules_of
 
     request = await json_of(call, DETECT)
+    name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
+    existing = next((one for one in app_names(request["folder"], name, process) if one in state.apps), "")
+    newest = newest_rules(state.mesh.feature_level if state.mesh else None)
     work = partial(
         detect,
         request["folder"],
         [*request["files"], *_listed(request.get("listing") or "")],
         strings_of(request, "texts"),
-        name=request.get("name") or "",
-        process=request.get("process") or "",
+        name=name,
+        process=process,
+        rules=rules_of(app_document(call.services, existing) if existing else None, newest),
+        newest_rules=newest,
         database=request.get("database") is not False,
     )
     return await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop

@@ -5,20 +5,35 @@ from __future__ import annotations
 import re
 import shlex
 import unicodedata
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
-from daemon.apps.detection import node_app, python_app
-from daemon.apps.detection.manifest_text import manifest_text, ordered, yaml_of
-from daemon.apps.detection.procfile import Process, parse_procfile
-from daemon.apps.detection.project import INDEX_FILES, MARKERS, PROCFILES, PYTHON_FILES, Draft, Project, TextsNeeded
-from daemon.apps.detection.server_files import OTHER_LANGUAGES, plain_server, private_file
+from daemon.apps.detection import app_json, render_yaml
+from daemon.apps.detection.completion import add_setup, complete
+from daemon.apps.detection.languages import MORE_MARKERS, by_language
+from daemon.apps.detection.local_data import local_data_warnings
+from daemon.apps.detection.manifest_text import manifest_text, ordered, shown
+from daemon.apps.detection.procfile import parse_procfile
+from daemon.apps.detection.project import INDEX_FILES, MARKERS, PROCFILES, RULES, Draft, Project, TextsNeeded
+from daemon.apps.detection.service import Service
+from daemon.apps.detection.versions import names_version
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
 
 NAME_LENGTH_MAX = 40
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
-_NODE_COMMAND = re.compile(r"(^|\s)(node|npm|npx|yarn|pnpm|next|nodemon|tsx)(\s|$)")
+
+
+class Request(NamedTuple):
+    """The arguments of `detect` other than the project's files."""
+
+    folder: str
+    name: str
+    process: str
+    database: bool
+    arguments: Sequence[str] | None
+    secrets: Collection[str]
 
 
 def detect(
@@ -30,6 +45,9 @@ def detect(
     process: str = "",
     database: bool = True,
     arguments: Sequence[str] | None = (),
+    rules: int = RULES,
+    newest_rules: int = RULES,
+    secrets: Collection[str] = (),
 ) -> Detection:
     """Choose a manifest, or list in `wanted` the files whose text is needed first.
 
@@ -38,18 +56,23 @@ def detect(
         paths: The project's files, relative to the folder and with forward slashes.
         texts: The contents of the files that earlier calls wanted.
         name: The app's name, instead of one made from the folder's.
-        process: The Procfile's process type to deploy, instead of `web`.
+        process: The Procfile's process type or render.yaml's service to deploy, instead of the main one.
         database: Whether to add `database:` for an app that seems to use PostgreSQL.
         arguments: What a suggested `freecloud deploy` must repeat, such as `--env-file`. None if the manifest will
             be saved as app.yaml, which rules out `--process`.
+        rules: The version of the rules to apply.
+        newest_rules: The highest version that the mesh supports. A warning gives the keys that it would change.
+        secrets: The names of the app's own secrets, which no warning needs to ask for.
 
     Raises:
         UsageError: A file has a mistake, or nothing shows how to start the app.
     """
-    project = Project(paths, texts)
+    project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets)
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
-        draft = _draft(project, folder, name, process, database, arguments)
+        draft = (
+            make_draft(project, request, rules) if rules == RULES else _earlier_draft(project, request, newest_rules)
+        )
     except TextsNeeded as needed:
         return {
             "manifest": None,
@@ -62,14 +85,12 @@ def detect(
             "wanted": needed.paths,
         }
     return {
-        "manifest": manifest_text(draft.choices),
-        "name": str(draft.choices["name"].value),
+        "manifest": manifest_text(draft.choices, rules),
+        "name": draft.text("name"),
         "main_app": draft.main_app,
         "processes": draft.processes,
         "summary": draft.summary,
-        "choices": [
-            {"key": key, "value": yaml_of(value), "reason": why} for key, (value, why) in ordered(draft.choices)
-        ],
+        "choices": [{"key": key, "value": shown(value), "reason": why} for key, (value, why) in ordered(draft.choices)],
         "warnings": draft.warnings,
         "wanted": [],
     }
@@ -97,47 +118,111 @@ def name_from(folder: str, suffix: str = "") -> str:
     return start + end
 
 
-def _draft(
-    project: Project, folder: str, name: str, process: str, database: bool, arguments: Sequence[str] | None
-) -> Draft:
-    if not project.first(*MARKERS):
+def make_draft(project: Project, request: Request, rules: int) -> Draft:
+    """Choose every key by one version of the rules."""
+    folder, name, process = request.folder, request.name, request.process
+    if not project.first(*MARKERS, *(MORE_MARKERS if rules > 1 else ())):
         raise UsageError(
             "found no app to deploy",
-            why="the folder has no app.yaml, Procfile, requirements.txt, pyproject.toml, package.json or index.html",
+            why="the folder has no app.yaml, Procfile, render.yaml, requirements.txt, pyproject.toml, package.json, "
+            "go.mod or index.html"
+            if rules > 1
+            else "the folder has no app.yaml, Procfile, requirements.txt, pyproject.toml, package.json or index.html",
             hint="run the command in your app's folder, or write an app.yaml with `name:` and `command:`",
             code="detect.unknown",
         )
     procfile = project.first(*PROCFILES)
-    processes = parse_procfile(project.text(procfile), procfile) if procfile else {}
-    main = _main_process(processes)
-    if process and (process not in processes or process == "release"):
-        known = ", ".join(kind for kind in processes if kind != "release")
-        raise UsageError(
-            f"no process type {process!r} to deploy",
-            why=f"{procfile} has {known}" if known else "no Procfile defines it",
-        )
+    entries = parse_procfile(project.text(procfile), procfile) if procfile else {}
+    commands = {kind: entry.command for kind, entry in entries.items()}
+    blueprint = render_yaml.Blueprint(project if rules > 1 else Project((), {}))
+    files = dict.fromkeys(commands, procfile) | dict.fromkeys(blueprint.apps, blueprint.file)
+    files.pop("release", None)
+    main = next((kind for kind in ("web", "worker", *files) if kind in files), "")
+    if process and process not in files:
+        known = f"{' with '.join(dict.fromkeys(files.values()))} has {', '.join(files)}"
+        raise UsageError(f"no process type {process!r} to deploy", why=known if files else "no Procfile defines it")
     chosen = process or main
-    draft = _by_language(project, processes[chosen].command if chosen else "", database)
-    draft.processes = sorted((kind for kind in processes if kind != "release"), key=lambda kind: kind != main)
+    service = _service(project, blueprint, chosen, rules)
+    if chosen in commands and not service.command and service.language != "static":
+        service.command, service.command_place = commands[chosen], f"{chosen} in {procfile}"
+    service.is_worker = service.is_worker or (chosen not in ("", "web") and chosen not in blueprint.apps)
+    draft, inner = by_language(project, service, request.database, rules, may_start=request.arguments is None)
+    draft.processes = sorted(files, key=lambda kind: kind != main)
     if name:
         draft.choose("name", check_name(name), "as requested")
     else:
         draft.choose("name", name_from(folder, chosen if chosen != main else ""), "from the folder's name")
-    if chosen:
-        draft.choose("command", processes[chosen].command, f"{chosen} in {procfile}")
-    if chosen not in ("", "web"):
+    if service.is_worker:
         draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
+    if chosen == main and "release" in commands and "runtime" not in draft.choices:
+        draft.choose("release_command", commands["release"], f"release in {procfile}")
+    if rules > 1:
+        complete(project, inner, draft, service, request.secrets, is_main=chosen == main)
+    else:
+        add_setup(draft)
     if chosen != main:
         _link_to_main_app(draft, folder, name, chosen)
-        return draft
-    if "release" in processes:
-        draft.choose("release_command", processes["release"].command, f"release in {procfile}")
-    if others := [kind for kind in processes if kind not in (chosen, "release")]:
+    elif others := [kind for kind in files if kind != chosen]:
         draft.warnings.append(
-            f"an app runs one process type, so this one leaves out {', '.join(others)} of {procfile}; "
-            f"deploy another app for each{_suggestion(draft, name, others[0], arguments)}"
+            f"an app runs one process type, so this one leaves out {', '.join(others)} of "
+            f"{' and '.join(dict.fromkeys(files[kind] for kind in others))}; "
+            f"deploy another app for each{_suggestion(draft, name, others[0], request.arguments)}"
         )
+    if "runtime" not in draft.choices:
+        has_database = draft.has_database and not draft.ignores_database
+        draft.warnings += local_data_warnings(inner, draft.language, has_database=has_database)
+    draft.warnings = [re.sub(r"(--app|exec) NAME\b", rf"\1 {draft.text('name')}", text) for text in draft.warnings]
     return draft
+
+
+def _earlier_draft(project: Project, request: Request, newest_rules: int) -> Draft:
+    """Apply the first rules, and tell the user what the current ones would change."""
+    problem = newer = None
+    try:
+        newer = make_draft(project, request, RULES)
+    except UsageError as error:
+        problem = error
+    try:
+        draft = make_draft(project, request, 1)
+    except UsageError as error:
+        if newer is None:
+            raise
+        hint = "to use the current detection rules, which recognize the project, run `freecloud init`"
+        hint = hint if newest_rules > 1 else "upgrade every node to deploy this kind of project; " + error.hint
+        raise UsageError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
+    name = draft.text("name")
+    if newer is None:
+        assert problem is not None
+        draft.warnings.append(f"{name} keeps its earlier detection rules; the current ones stop at: {problem.what}")
+    elif lines := changed_lines(draft, newer):
+        how = f"{name} keeps the detection rules of its first deploy; to opt in to these settings, run `freecloud init`"
+        if newest_rules == 1:
+            how = "the mesh is too old for these settings; to get them, upgrade every node and run `freecloud init`"
+        draft.warnings.append(f"{how}: {', '.join(f'`{line}`' for line in lines)}")
+    return draft
+
+
+def changed_lines(old: Draft, new: Draft) -> list[str]:
+    """List the lines of the new draft that differ from the old one, without versions that no file names."""
+    return [
+        f"{key}: {shown(value)}"
+        for key, (value, _) in ordered(new.choices)
+        if (key not in old.choices or old.choices[key].value != value) and (key != "versions" or names_version(new))
+    ]
+
+
+def _service(project: Project, blueprint: render_yaml.Blueprint, process: str, rules: int) -> Service:
+    """Return the settings that render.yaml, or else app.json, gives a process type."""
+    has_app_json = rules > 1 and app_json.has_settings(project)
+    if process in blueprint.apps:
+        service = blueprint.service(process)
+        service.notes += [f"{app_json.FILE} is not used, because the project has {blueprint.file}"] * has_app_json
+        return service
+    service = app_json.read_app_json(project) if has_app_json else Service()
+    if blueprint.file and not blueprint.apps:
+        parts = "".join(f"; left out: {part}" for part in blueprint.other_parts())
+        service.notes.append(f"{blueprint.file} is not used, because it has no web service or worker to build{parts}")
+    return service
 
 
 def _suggestion(draft: Draft, name: str, process: str, arguments: Sequence[str] | None) -> str:
@@ -152,11 +237,6 @@ def _suggestion(draft: Draft, name: str, process: str, arguments: Sequence[str] 
     return f", as in `freecloud deploy {shlex.join(words)}`{variables}"
 
 
-def _main_process(processes: Mapping[str, Process]) -> str:
-    kinds = [kind for kind in processes if kind != "release"]
-    return next((kind for kind in ("web", "worker", *kinds) if kind in kinds), "")
-
-
 def _link_to_main_app(draft: Draft, folder: str, name: str, process: str) -> None:
     """Name the main app of a further process type, and share its database if one is needed."""
     suffix = "-" + process.replace("_", "-")
@@ -168,62 +248,8 @@ def _link_to_main_app(draft: Draft, folder: str, name: str, process: str) -> Non
         raise UsageError(error.what, hint=f"name the app after the main one, as in `--name MAIN{suffix}`") from error
     if "database" in draft.choices:
         draft.choose("database", draft.main_app, "it shares the database of the project's main app")
-
-
-def _by_language(project: Project, command: str, database: bool) -> Draft:
-    """Try each language whose files are present, and keep the first that can start the app."""
-    languages: list[tuple[str, Callable[[Project, Draft], None], str]] = []
-    if file := project.first(*PYTHON_FILES):
-        languages.append((file, python_app.detect_python, python_app.LOOKED_FOR))
-    if "package.json" in project.paths:
-        first = _NODE_COMMAND.search(command) is not None
-        languages.insert(0 if first else len(languages), ("package.json", node_app.detect_node, node_app.LOOKED_FOR))
-    drafts = []
-    for file, fill, _ in languages:
-        draft = Draft(command, database)
-        fill(project, draft)
-        if draft.is_runnable:
-            draft.warnings += [
-                f"the packages of {other} are not installed, because `install:` names one file and {file} was chosen"
-                for other, _, _ in languages
-                if other != file
-            ]
-            return draft
-        drafts.append(draft)
-    draft = Draft(command, database)
-    if command:
-        draft.reserve("256Mi", "enough for a small app")
-        if other := project.first(*OTHER_LANGUAGES):
-            draft.warnings.append(f"the packages of {other} are not installed; add a `build:` command to app.yaml")
-        return draft
-    index = project.first(*INDEX_FILES)
-    # Serving the folder of a server or of an unbuilt front end would publish its source code.
-    has_code = any(path.endswith(".py") and "/" not in path for path in project.paths) and project.first(*PYTHON_FILES)
-    if index and not has_code and not any("build" in tried.choices for tried in drafts):
-        return _site_or_server(project, draft, index)
-    raise UsageError(
-        "cannot tell how to start the app",
-        why="looked for " + "; ".join(["a Procfile with a `web:` line", *(text for _, _, text in languages)]),
-        hint="write a Procfile with `web: COMMAND` (it must listen on $PORT) or `worker: COMMAND`; "
-        "for a static site, write an app.yaml with `name:`, `runtime: static` and `root:`",
-        code="detect.unknown",
-    )
-
-
-def _site_or_server(project: Project, draft: Draft, index: str) -> Draft:
-    """Serve the folder of the index page, unless that would publish a server's code or data."""
-    root = index.rpartition("/")[0] or "."
-    if private := private_file(project, root):
-        if server := plain_server(project, draft.may_add_database):
-            return server
-        keys = "`name:` and `runtime: static`" if root == "." else f"`name:`, `runtime: static` and `root: {root}`"
-        raise UsageError(
-            "cannot tell how to start the app",
-            why=f"it has {index}, but a static site would publish {private}, which looks like a server's code or data",
-            hint="for a server, add a requirements.txt, a package.json or a Procfile with `web: COMMAND`; "
-            f"to publish the files on purpose, write an app.yaml with {keys}",
-            code="detect.unknown",
+    if generated := draft.names("generated_secrets"):
+        draft.warnings.append(
+            f"this app and {draft.main_app} each generate their own {', '.join(generated)}; if the values must match, "
+            "deploy both with the same --env-file"
         )
-    draft.summary = "a static site"
-    draft.serve_files(root, f"the project has {index} and no server")
-    return draft

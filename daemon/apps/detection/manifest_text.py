@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from daemon.apps.detection.project import Choice, Value
 
 ORDER = (
-    "name", "kind", "runtime", "install", "build", "root", "spa", "command", "release_command", "database", "env",
-    "resources",
+    "name", "kind", "runtime", "versions", "packages", "install", "build", "root", "spa", "command", "release_command",
+    "database", "env", "generated_secrets", "sticky", "health", "resources",
 )  # fmt: skip
 
 SUGGESTIONS = {
@@ -23,16 +23,18 @@ SUGGESTIONS = {
 }
 
 _PLAIN = re.compile(r"(?!(?:null|true|false|yes|no|on|off)$)[a-z](?:[\w ./$&=@()'-]|:(?=\S))*(?<! )", re.I | re.ASCII)
+_PLAIN_ITEM = re.compile(r"(?!null$)[a-z0-9_./][a-z0-9_./-]*", re.I | re.ASCII)
+_SENSITIVE = re.compile(r"SECRET|PASS|TOKEN|KEY|CREDENTIAL", re.I)
 
 
 def ordered(choices: Mapping[str, Choice]) -> list[tuple[str, Choice]]:
     return [(key, choices[key]) for key in ORDER if key in choices]
 
 
-def manifest_text(choices: Mapping[str, Choice]) -> str:
-    lines = ["# Deploy with `freecloud deploy`.", ""]
+def manifest_text(choices: Mapping[str, Choice], rules: int) -> str:
+    lines = ["# Deploy with `freecloud deploy`.", *[f"# detection rules {rules}"] * (rules > 1), ""]
     for key, (value, reason) in ordered(choices):
-        lines += [f"# {reason}", f"{key}: {yaml_of(value)}"]
+        lines += [f"# {_escaped(reason)}", f"{key}: {yaml_of(value)}"]
     unfit: tuple[str, ...] = ("domains", "health") if "kind" in choices else ()
     unfit += ("health", "database", "bucket", "secrets") if "runtime" in choices else ()
     lines += ["", "# Other keys that you may want:"]
@@ -43,9 +45,30 @@ def manifest_text(choices: Mapping[str, Choice]) -> str:
 def yaml_of(value: Value) -> str:
     """Write a value on one line, with quotes unless YAML certainly reads it as the same text without them."""
     if isinstance(value, dict):
-        items = (
-            f"{key}: {text if re.fullmatch(r'[A-Za-z0-9./-]+', text) else json.dumps(text)}"
-            for key, text in value.items()
-        )
-        return "{" + ", ".join(items) + "}"
-    return value if isinstance(value, str) and _PLAIN.fullmatch(value) else json.dumps(value, ensure_ascii=False)
+        return "{" + ", ".join(f"{_item(key)}: {_item(text)}" for key, text in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_item, value)) + "]"
+    return value if isinstance(value, str) and _PLAIN.fullmatch(value) else _quoted(value)
+
+
+def shown(value: Value) -> str:
+    """Write a value for a terminal or a log, without the passwords that a project's variables may contain."""
+    if isinstance(value, dict):
+        value = {
+            name: "****" if _SENSITIVE.search(name) else re.sub(r"://[^/\s]*@", "://****@", text)
+            for name, text in value.items()
+        }
+    return yaml_of(value)
+
+
+def _item(text: str) -> str:
+    return text if _PLAIN_ITEM.fullmatch(text) else _quoted(text)
+
+
+def _quoted(value: str | bool) -> str:
+    return _escaped(json.dumps(value, ensure_ascii=False))
+
+
+def _escaped(text: str) -> str:
+    """Escape the characters that YAML refuses or reads as line breaks."""
+    return "".join(char if char.isprintable() else f"\\U{ord(char):08x}" for char in text)

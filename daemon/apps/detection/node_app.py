@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import posixpath
 import re
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from daemon.apps.detection.project import Draft, Project, mistake
+from daemon.apps.detection.config_files import read_json, string, table
+from daemon.apps.detection.local_data import PRISMA_SCHEMA
+from daemon.apps.detection.project import Draft, Project
 
 LOOKED_FOR = "a `start` script or `main` file in package.json, server.js, index.js and app.js"
 
@@ -20,6 +21,8 @@ MAIN_FILES = tuple(
 SERVERS = {"next": "Next.js", "nuxt": "Nuxt", "@nestjs/core": "NestJS", "express": "Express", "fastify": "Fastify"}
 SERVERS |= {"koa": "Koa", "hono": "Hono", "@hapi/hapi": "hapi"}
 DRIVERS = ("pg", "postgres", "pg-promise")
+STICKY = ("socket.io", "@nestjs/platform-socket.io", "fastify-socket.io", "engine.io", "sockjs")
+LOCK_FILES = {"npm-shrinkwrap.json": "npm", "package-lock.json": "npm", "pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn"}
 
 _DEVELOPMENT_SERVER = re.compile(
     r"\b(vite|react-scripts|craco|vue-cli-service|ng serve|parcel|astro|webpack(-dev-server| serve)|docusaurus|"
@@ -71,10 +74,12 @@ def detect_node(project: Project, draft: Draft) -> None:
     package = _read_package(project)
     server = next((title for name, title in SERVERS.items() if name in package.names), "Node.js")
     draft.summary = f"{'an' if server == 'Express' else 'a'} {server} app"
-    if package.names or "workspaces" in _parse_json(project, "package.json"):
+    draft.language = "nodejs"
+    manager = package_manager(project) if draft.rules > 1 else "npm"
+    if package.names or "workspaces" in read_json(project, "package.json") or manager != "npm":
         draft.choose("install", "package.json", "it lists the Node.js packages")
     if script := next((name for name in ("heroku-postbuild", "build") if name in package.scripts), ""):
-        draft.choose("build", f"npm run {script}", f"package.json has a {script} script")
+        draft.choose("build", f"{manager} run {script}", f"package.json has a {script} script")
     if not draft.given_command:
         _find_command(project, draft, package)
     if "runtime" in draft.choices:
@@ -85,6 +90,43 @@ def detect_node(project: Project, draft: Draft) -> None:
         draft.reserve("512Mi", "enough for npm and a Node.js server")
     if driver := next((name for name in DRIVERS if name in package.names), ""):
         draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
+    if draft.rules > 1:
+        _add_server_settings(project, draft, package)
+
+
+def package_manager(project: Project) -> str:
+    """Return the tool that installs a package.json on a node: that of the lock file."""
+    present = [tool for name, tool in LOCK_FILES.items() if name in project.paths]
+    declared = string(read_json(project, "package.json").get("packageManager")).partition("@")[0]
+    return declared if declared in present else next(iter(present), "npm")
+
+
+def with_available_tools(project: Project, command: str) -> str:
+    """Replace calls of a package manager that the project has no lock file of, because the node does not fetch it."""
+
+    def replaced(found: re.Match[str]) -> str:
+        before, tool, run, word = found.groups("")
+        if tool == package_manager(project):
+            return found[0]
+        if word.strip() in _read_package(project).scripts or word == " start" or run:
+            return f"{before}npm run{word}"
+        return f"{before}npx --yes {tool}{word}"
+
+    return re.sub(r"(^|[;&|{] *+(?:\w+=\S*+ +)*+)(yarn|pnpm)( run)?( [\w:][\w:-]*)?(?![\w./-])", replaced, command)
+
+
+def _add_server_settings(project: Project, draft: Draft, package: Package) -> None:
+    if stateful := next((name for name in STICKY if name in package.names), ""):
+        draft.choose("sticky", True, f"{stateful} keeps a visitor's session in one process")
+    if "@sveltejs/adapter-node" in package.names:
+        why = "SvelteKit otherwise assumes HTTPS, and refuses forms that are sent over HTTP"
+        draft.extend("env", {"PROTOCOL_HEADER": "x-forwarded-proto"}, why)
+    if re.search(r'provider\s*=\s*"postgres(ql)?"', project.text(PRISMA_SCHEMA)):
+        draft.add_database(f"{PRISMA_SCHEMA} uses PostgreSQL; the app gets DATABASE_URL")
+        if "prisma" in package.names and any(path.startswith("prisma/migrations/") for path in project.all_paths):
+            draft.migration = "npx prisma migrate deploy"
+    if ".yarnrc.yml" in project.paths and package_manager(project) == "yarn":
+        draft.rewrite("command", lambda command: re.sub(r"^npm ", "yarn ", command))  # Plug'n'Play needs Yarn
 
 
 def _find_command(project: Project, draft: Draft, package: Package) -> None:
@@ -143,33 +185,17 @@ def _output_folder(project: Project, builder: str, package: Package) -> str:
 
 
 def _angular_output(project: Project) -> str | None:
-    for name, settings in _object(_parse_json(project, "angular.json").get("projects")).items():
-        build = _object(_object(_object(settings).get("architect")).get("build"))
-        path = _object(build.get("options")).get("outputPath", f"dist/{name}")
+    for name, settings in table(read_json(project, "angular.json").get("projects")).items():
+        build = table(table(table(settings).get("architect")).get("build"))
+        path = table(build.get("options")).get("outputPath", f"dist/{name}")
         if build and isinstance(path, str):
             return f"{path}/browser" if str(build.get("builder")).endswith(":application") else path
     return None
 
 
 def _read_package(project: Project) -> Package:
-    document = _parse_json(project, "package.json")
-    scripts = {name: text for name, text in _object(document.get("scripts")).items() if text and isinstance(text, str)}
-    names = frozenset((*_object(document.get("dependencies")), *_object(document.get("devDependencies"))))
+    document = read_json(project, "package.json")
+    scripts = {name: text for name, text in table(document.get("scripts")).items() if text and isinstance(text, str)}
+    names = frozenset((*table(document.get("dependencies")), *table(document.get("devDependencies"))))
     main = document.get("main")
     return Package(scripts, names, main if isinstance(main, str) else "")
-
-
-def _parse_json(project: Project, path: str) -> dict[str, Any]:
-    try:
-        document = json.loads(project.text(path) if path in project.paths else "{}")
-    except json.JSONDecodeError as error:
-        raise mistake(path, error.lineno, f"invalid JSON: {error.msg}") from error
-    except (RecursionError, ValueError) as error:
-        raise mistake(path, 1, "invalid JSON: it is nested too deeply or has a number that is too long") from error
-    if not isinstance(document, dict):
-        raise mistake(path, 1, "expected a JSON object")
-    return document
-
-
-def _object(value: object) -> dict[str, Any]:
-    return value if isinstance(value, dict) else {}

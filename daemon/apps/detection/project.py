@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import posixpath
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from mesh.errors import UsageError
@@ -16,9 +17,15 @@ PYTHON_FILES = ("requirements.txt", "pyproject.toml")
 PROCFILES = ("Procfile", "procfile", "Procfile.txt")
 INDEX_FILES = ("index.html", "public/index.html")
 MARKERS = (*PROCFILES, *PYTHON_FILES, "package.json", *INDEX_FILES)
-"""A project must have one of these files."""
+"""Under the first rules, a project must have one of these files."""
 
-Value = str | bool | dict[str, str]
+RULES = 2
+"""The version of the current rules. Version 2 adds runtime versions, uv, Go, render.yaml and app.json.
+
+An app keeps the rules with which it was first deployed, so that an upgrade of freecloud does not change how it runs.
+"""
+
+Value = str | bool | list[str] | dict[str, str]
 
 
 class TextsNeeded(Exception):
@@ -35,12 +42,23 @@ class Project:
     Args:
         paths: Relative to the project's folder, with forward slashes.
         texts: The contents that are known so far, by path.
+        prefix: The path of this folder in the whole project, with a final slash. Requests and errors include it.
     """
 
-    def __init__(self, paths: Iterable[str], texts: Mapping[str, str]) -> None:
+    def __init__(self, paths: Iterable[str], texts: Mapping[str, str], prefix: str = "") -> None:
+        self.prefix = prefix
         self.all_paths = frozenset((*paths, *texts))
         self.paths = frozenset(path for path in self.all_paths if path.count("/") < DEPTH_MAX)
         self._texts = texts
+
+    def within(self, folder: str) -> Project:
+        """Return a folder of this project as a project of its own."""
+        if folder == ".":
+            return self
+        start = f"{folder}/"
+        paths = (path.removeprefix(start) for path in self.all_paths if path.startswith(start))
+        texts = {path.removeprefix(start): text for path, text in self._texts.items() if path.startswith(start)}
+        return Project(paths, texts, self.prefix + start)
 
     def first(self, *paths: str) -> str:
         """Return the first of these files that exists, or an empty string."""
@@ -48,7 +66,7 @@ class Project:
 
     def need(self, paths: Iterable[str]) -> None:
         """Raise TextsNeeded for those of these files that exist and whose content is unknown."""
-        if missing := [path for path in paths if path in self.paths and path not in self._texts]:
+        if missing := [self.prefix + path for path in paths if path in self.all_paths and path not in self._texts]:
             raise TextsNeeded(missing)
 
     def text(self, path: str) -> str:
@@ -56,7 +74,7 @@ class Project:
         self.need([path])
         text = self._texts.get(path, "")
         if len(text) > TEXT_BYTES_MAX:
-            raise UsageError(f"{path} is larger than {TEXT_BYTES_MAX >> 10} KiB")
+            raise UsageError(f"{self.prefix}{path} is larger than {TEXT_BYTES_MAX >> 10} KiB")
         return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
 
 
@@ -73,9 +91,18 @@ class Draft:
     Args:
         command: The start command, if a Procfile gives one.
         database: Whether the app may be given a database. It may not if it has a DATABASE_URL of its own.
+        rules: The version of the rules.
     """
 
-    def __init__(self, command: str, database: bool) -> None:
+    def __init__(self, command: str, database: bool, rules: int) -> None:
+        self.rules = rules
+        self.language = ""  # a key of `versions`
+        self.other_files: dict[str, str] = {}  # each list of packages that is not installed, and the one that is
+        self.setup: list[Choice] = []  # commands that install what `install:` does not; they start the build
+        self.requirements = ""  # the file that the project's own build command gives to pip
+        self.migration = ""  # the command that migrates the app's database, if the framework has one
+        self.has_sqlite = False  # that database is a local file, unless the app has another
+        self.ignores_database = False  # the app uses its local file even if it has a database
         self.given_command = command
         self.may_add_database = database
         self.summary = "an app with a Procfile"
@@ -90,6 +117,37 @@ class Draft:
 
     def choose(self, key: str, value: Value, reason: str) -> None:
         self.choices[key] = Choice(value, reason)
+
+    def text(self, key: str) -> str:
+        """Return the chosen value of a key that holds a text, or an empty string."""
+        return str(self.choices[key].value) if key in self.choices else ""
+
+    def rewrite(self, key: str, change: Callable[[str], str]) -> None:
+        """Change the text of a key, if it has been chosen."""
+        if key in self.choices:
+            self.choose(key, change(self.text(key)), self.choices[key].reason)
+
+    def pairs(self, key: str) -> dict[str, str]:
+        value = self.choices[key].value if key in self.choices else None
+        return value if isinstance(value, dict) else {}
+
+    def names(self, key: str) -> list[str]:
+        value = self.choices[key].value if key in self.choices else None
+        return value if isinstance(value, list) else []
+
+    def extend(self, key: str, more: list[str] | dict[str, str], reason: str) -> None:
+        """Add entries to a key that holds a list or a mapping. Entries that it already has stay as they are."""
+        old = self.choices.get(key)
+        value: Value = list(dict.fromkeys([*self.names(key), *more]))
+        if isinstance(more, dict):
+            value = {name: (more | self.pairs(key))[name] for name in (*self.pairs(key), *more)}
+        if value and (old is None or old.value != value):
+            self.choose(key, value, reason if old is None else f"{old.reason}; {reason}")
+
+    @property
+    def has_database(self) -> bool:
+        """Whether the app has a DATABASE_URL, built-in or its own."""
+        return "database" in self.choices or not self.may_add_database
 
     def reserve(self, memory: str, reason: str, *, cpu: str = "0.25", disk: str = "") -> None:
         """Choose the resources. CPU is a reservation and not a cap, so a small one lets more apps fit on a node."""
@@ -111,3 +169,9 @@ class Draft:
 def mistake(path: str, line: int, cause: str, hint: str = "") -> UsageError:
     """Make the error for a mistake in one of the project's files."""
     return UsageError(f"{path}:{line}: {cause}", hint=hint, code="detect.invalid")
+
+
+def inner_folder(base: str, path: str) -> str:
+    """Resolve a path against a folder of the project. Return an empty string if it leaves the project."""
+    joined = posixpath.normpath(posixpath.join(base, path))
+    return "" if joined.startswith("/") or joined.split("/")[0] == ".." or "\\" in joined else joined

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from daemon.apps.detection.project import Draft, Project
-from daemon.apps.detection.python_packages import Packages, read_packages
+from daemon.apps.detection.platform_settings import RENDER_HOST, read_platform_settings
+from daemon.apps.detection.project import Choice, Draft, Project
+from daemon.apps.detection.python_packages import Packages, read_packages, workspace_members
 
 LOOKED_FOR = "manage.py, a Flask or FastAPI object in files such as app.py and main.py, and a script that reads PORT"
 
@@ -19,6 +20,7 @@ FRAMEWORKS = {"Flask": "wsgi", "Bottle": "wsgi", "FastAPI": "asgi", "Starlette":
 FRAMEWORKS |= {"Litestar": "asgi"}
 DRIVERS = ("psycopg", "psycopg2", "psycopg2-binary", "psycopg-binary", "asyncpg", "pg8000")
 LARGE = ("torch", "tensorflow", "transformers", "spacy", "pandas", "scipy", "scikit-learn", "streamlit", "gradio")
+STICKY = ("flask-socketio", "python-socketio", "streamlit", "gradio", "nicegui")
 
 _CLASSES = "|".join(FRAMEWORKS)
 _ASSIGNED = r"^(\w++) *+(?::[^=\n]{1,80})?= *+"
@@ -47,9 +49,9 @@ class Entry(NamedTuple):
 
 def detect_python(project: Project, draft: Draft) -> None:
     """Fill in the draft for a Python project. It gets no command if none is found."""
-    packages = read_packages(project)
-    draft.summary = "a Python app"
-    if packages.file:
+    packages = read_packages(project, draft.rules, draft.requirements)
+    draft.summary, draft.language = "a Python app", "python"
+    if packages.file and packages.file != "Pipfile":
         draft.choose("install", packages.file, "it lists the Python packages")
     draft.reserve("256Mi", "enough for a small Python app")
     manage = min(filter(_is_manage_py, project.paths), key=lambda path: (path.count("/"), path), default="")
@@ -62,6 +64,13 @@ def detect_python(project: Project, draft: Draft) -> None:
             _find_command(project, draft, packages)
     if draft.given_command:
         _check_given_command(draft, packages)
+    if packages.file == "Pipfile":
+        locked = "--ignore-pipfile" if "Pipfile.lock" in project.paths else "--skip-lock"
+        draft.setup.append(
+            Choice(f"pip install pipenv && pipenv install {locked}", "Pipfile lists the Python packages")
+        )
+    if draft.rules > 1 and (stateful := next((name for name in STICKY if name in packages.names), "")):
+        draft.choose("sticky", True, f"{stateful} keeps a visitor's session in one process")
     if large := next((name for name in LARGE if name in packages.names), ""):
         draft.reserve("1Gi", f"{large} needs more memory than most packages", cpu="0.5")
 
@@ -79,11 +88,7 @@ def _check_given_command(draft: Draft, packages: Packages) -> None:
 def _add_server(draft: Draft, packages: Packages, server: str) -> None:
     """Install a server that the project needs and does not list."""
     where = f"{packages.file} does not list it" if packages.file else "the project lists no packages"
-    install = f"pip install {server}"
-    if earlier := draft.choices.get("build"):
-        draft.choose("build", f"{install} && {earlier.value}", f"{server} is not listed; {earlier.reason}")
-    else:
-        draft.choose("build", install, f"the app needs {server}, and {where}")
+    draft.setup.append(Choice(f"pip install {server}", f"the app needs {server}, and {where}"))
 
 
 def _find_command(project: Project, draft: Draft, packages: Packages) -> None:
@@ -98,6 +103,12 @@ def _find_command(project: Project, draft: Draft, packages: Packages) -> None:
     if entry := _find_entry(project, sources, packages):
         _serve(project, draft, packages, entry)
         return
+    for member in workspace_members(project) if packages.file == "uv.lock" else ():
+        inner = project.within(member)
+        inner.need(_candidates(inner))
+        if entry := _find_entry(inner, _candidates(inner), packages):
+            _serve(inner, draft, packages, entry, f"{member}/")
+            return
     for path in sources:
         text = project.text(path)
         if "streamlit" in packages.names and re.search(r"^(import|from) streamlit\b", text, re.MULTILINE):
@@ -141,7 +152,7 @@ def _find_entry(project: Project, sources: list[str], packages: Packages) -> Ent
     return None
 
 
-def _module_of(project: Project, draft: Draft, path: str) -> str:
+def _module_of(project: Project, draft: Draft, path: str, member: str) -> str:
     """Return the name to import a file by, and put the folder above its outermost package on the module path."""
     *folders, stem = path.removesuffix(".py").split("/")
     start = len(folders)
@@ -153,14 +164,17 @@ def _module_of(project: Project, draft: Draft, path: str) -> str:
     roots = ["/".join(folders[:start])] if start else []
     if folders[:1] == ["src"] and "src" not in roots:
         roots.append("src")
+    if member:
+        roots = [member + root for root in roots] or [member.rstrip("/")]
     if roots:
-        draft.choose("env", {"PYTHONPATH": ":".join(roots)}, f"the app's modules are in {roots[0]}/")
+        draft.extend("env", {"PYTHONPATH": ":".join(roots)}, f"the app's modules are in {roots[0]}/")
     return ".".join([*folders[start:], stem]).removesuffix(".__init__")
 
 
-def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry) -> None:
+def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry, member: str = "") -> None:
+    """Choose the server of an app object. `member` is the project's folder in a uv workspace, with a final slash."""
     draft.summary = f"a {entry.framework} app"
-    target = f"{_module_of(project, draft, entry.path)}:{entry.name}"
+    target = f"{_module_of(project, draft, entry.path, member)}:{entry.name}"
     called = f"'{target}()'" if entry.is_factory else target
     if FRAMEWORKS[entry.framework] == "wsgi":
         server, command = "gunicorn", GUNICORN.format(called)
@@ -173,7 +187,7 @@ def _serve(project: Project, draft: Draft, packages: Packages, entry: Entry) -> 
         server, command = "uvicorn", f"uvicorn {target} {'--factory ' * entry.is_factory}{LISTEN}"
         if "hypercorn" in packages.names and server not in packages.names:
             server, command = "hypercorn", f"hypercorn {called} --bind 127.0.0.1:$PORT"
-    draft.choose("command", command, f"{entry.path} creates the {entry.framework} app")
+    draft.choose("command", command, f"{member}{entry.path} creates the {entry.framework} app")
     if server not in packages.names:
         _add_server(draft, packages, server)
 
@@ -191,23 +205,26 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
     reads_url = re.search(r"DATABASE_URL|dj_database_url|env\.(dj_)?db(_url)?\(|django_heroku", settings)
     if reads_url and packages.names & {*DRIVERS, "django-heroku"}:
         draft.add_database("the settings read DATABASE_URL")
-    if not draft.may_add_database or "database" in draft.choices:
-        if not draft.given_command:
-            draft.choose("release_command", migrate, "it migrates the database once, before each release starts")
-    elif "sqlite" in settings:
+    if draft.rules > 1:
+        read_platform_settings(draft, settings)
+    draft.migration, draft.has_sqlite = migrate, "sqlite" in settings
+    if draft.has_database and not draft.given_command:
+        draft.choose("release_command", migrate, "it migrates the database once, before each release starts")
+    elif not draft.has_database and draft.has_sqlite:
         before = f"{migrate} && exec "
-        draft.warnings.append(
-            "Django uses SQLite, whose file is lost with the replica; to keep data, install psycopg and "
-            "dj-database-url, and read DATABASE_URL in the settings"
-        )
     if re.search(r"^STATIC_ROOT\b", settings, re.MULTILINE):
         draft.choose("build", f"python {manage} collectstatic --noinput", "the settings have a STATIC_ROOT")
-    if key := _REQUIRED_KEY.search(settings):
+    if (key := _REQUIRED_KEY.search(settings)) and key[1] not in (
+        *draft.names("generated_secrets"),
+        *draft.pairs("env"),
+    ):
         draft.warnings.append(
             f"Django needs the variable {key[1]}; if the app does not have it yet, set it with `--env-file` or "
             f"`freecloud secrets set {key[1]} --app NAME`"
         )
-    if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):
+    if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE) and not (
+        draft.rules > 1 and RENDER_HOST in settings
+    ):
         draft.warnings.append(
             "ALLOWED_HOSTS is empty in Django's settings; add the app's host name before you go public"
         )
@@ -232,7 +249,7 @@ def _django_command(project: Project, draft: Draft, packages: Packages, manage: 
         return
     target = path.removeprefix(base).removesuffix(".py").replace("/", ".") + ":application"
     if base:
-        draft.choose("env", {"PYTHONPATH": base.rstrip("/")}, f"the app's modules are in {base}")
+        draft.extend("env", {"PYTHONPATH": base.rstrip("/")}, f"the app's modules are in {base}")
     command = GUNICORN.format(target)
     if is_asgi:
         daphne = f"daphne --bind 127.0.0.1 --port $PORT {target}"

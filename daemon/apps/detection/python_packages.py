@@ -1,15 +1,17 @@
-"""The packages that a Python project declares in requirements.txt or pyproject.toml."""
+"""The packages that a Python project declares in requirements.txt, pyproject.toml or a Pipfile."""
 
 from __future__ import annotations
 
 import posixpath
 import re
-import tomllib
+from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from daemon.apps.detection.project import Project, mistake
+from daemon.apps.detection.config_files import at, items, read_toml, table
+from daemon.apps.detection.project import Project
 
 INCLUDES_MAX = 10
+MEMBERS_MAX = 30
 
 _REQUIREMENT = re.compile(r"\s*([A-Za-z0-9][A-Za-z0-9._-]*+)\s*(?:\[([^\]]*)\])?")
 _INCLUDE = re.compile(r"\s*(?:-r\s*|--requirement[\s=]+)(\S+)")
@@ -33,33 +35,59 @@ class Packages(NamedTuple):
     file: str  # the value for `install:`; empty if nothing is declared
     names: frozenset[str]  # normalized as on PyPI
     entrypoint: str  # `tool.fastapi.entrypoint` of pyproject.toml
+    lines: tuple[str, ...]  # the requirements, with their versions
 
 
-def read_packages(project: Project) -> Packages:
-    """Read requirements.txt with the files that it includes, or else pyproject.toml.
+def read_packages(project: Project, rules: int, named: str = "") -> Packages:
+    """Read the packages of a uv project, or else requirements.txt with its includes, or else pyproject.toml.
+
+    Args:
+        named: The requirements file that the project's own build command installs.
 
     Raises:
-        UsageError: pyproject.toml is needed and is not valid TOML.
+        UsageError: A TOML file is needed and is invalid.
     """
-    lines = _requirement_lines(project)
-    file = "requirements.txt" if lines else ""
+    lines = _requirement_lines(project, named or "requirements.txt")
+    file = (named or "requirements.txt") if lines else ""
     entrypoint = None
-    if "pyproject.toml" in project.paths and (not lines or any(_THIS_PROJECT.match(line) for line in lines)):
-        document = _parse_toml(project.text("pyproject.toml"))
-        entrypoint = _at(document, "tool", "fastapi", "entrypoint")
-        lines += _pyproject_requirements(document)
-        if not file and (_at(document, "project") or _at(document, "tool", "poetry") or "build-system" in document):
+    is_locked = rules > 1 and not named and "uv.lock" in project.paths
+    if "pyproject.toml" in project.paths and (is_locked or not lines or any(map(_THIS_PROJECT.match, lines))):
+        document = read_toml(project, "pyproject.toml")
+        entrypoint = at(document, "tool", "fastapi", "entrypoint")
+        declared = _pyproject_requirements(document)
+        for member in workspace_members(project) if is_locked else ():
+            declared += _pyproject_requirements(read_toml(project, f"{member}/pyproject.toml"))
+        if is_locked and (declared or not lines):  # `uv init` leaves an empty lock file beside requirements.txt
+            file, lines = "uv.lock", []
+        lines += declared
+        if not file and (at(document, "project") or at(document, "tool", "poetry") or "build-system" in document):
             file = "pyproject.toml"
+    if rules > 1 and not file and "Pipfile" in project.paths:
+        file, lines = "Pipfile", _table_requirements(read_toml(project, "Pipfile").get("packages"))
     names: set[str] = set()
     for found in filter(None, map(_REQUIREMENT.match, lines)):
         name = re.sub(r"[._-]+", "-", found[1]).lower()
         for key in (name, *(f"{name}[{extra.strip().lower()}]" for extra in (found[2] or "").split(","))):
             names.update((name, *_BRINGS.get(key, ())))
-    return Packages(file, frozenset(names), entrypoint if isinstance(entrypoint, str) else "")
+    return Packages(file, frozenset(names), entrypoint if isinstance(entrypoint, str) else "", tuple(lines))
 
 
-def _requirement_lines(project: Project) -> list[str]:
-    lines, files = [], ["requirements.txt"]
+def workspace_members(project: Project) -> list[str]:
+    """List the folders of a uv workspace's members."""
+    workspace = at(read_toml(project, "pyproject.toml"), "tool", "uv", "workspace")
+
+    def is_in(folder: str, key: str) -> bool:
+        globs = [posixpath.normpath(one) for one in items(at(workspace, key))[:MEMBERS_MAX] if isinstance(one, str)]
+        return any(fnmatchcase(folder, glob) and folder.count("/") == glob.count("/") for glob in globs)
+
+    folders = sorted(posixpath.dirname(path) for path in project.paths if path.endswith("/pyproject.toml"))
+    members = [folder for folder in folders if is_in(folder, "members") and not is_in(folder, "exclude")][:MEMBERS_MAX]
+    project.need(f"{member}/pyproject.toml" for member in members)
+    return members
+
+
+def _requirement_lines(project: Project, first: str) -> list[str]:
+    lines, files = [], [first]
     for path in files:
         for line in project.text(path).split("\n"):
             if line.strip() and not line.lstrip().startswith("#"):
@@ -71,30 +99,16 @@ def _requirement_lines(project: Project) -> list[str]:
     return lines
 
 
-def _parse_toml(text: str) -> dict[str, Any]:
-    try:
-        return tomllib.loads(text)
-    except RecursionError as error:
-        raise mistake("pyproject.toml", 1, "invalid TOML: it is nested too deeply") from error
-    except ValueError as error:
-        cause, _, place = str(error).partition(" (at ")
-        line = int(found[1]) if (found := re.match(r"line (\d+)", place)) else text.rstrip().count("\n") + 1
-        raise mistake("pyproject.toml", line, f"invalid TOML: {cause}") from error
-
-
 def _pyproject_requirements(document: dict[str, Any]) -> list[str]:
-    listed = _at(document, "project", "dependencies")
-    lines = [line for line in listed if isinstance(line, str)] if isinstance(listed, list) else []
-    poetry = _at(document, "tool", "poetry", "dependencies")
-    for name, details in poetry.items() if isinstance(poetry, dict) else ():
-        extras = _at(details, "extras")
-        if not _at(details, "optional"):
-            lines.append(f"{name}[{','.join(map(str, extras))}]" if isinstance(extras, list) else name)
+    lines = [line for line in items(at(document, "project", "dependencies")) if isinstance(line, str)]
+    return lines + _table_requirements(at(document, "tool", "poetry", "dependencies"))
+
+
+def _table_requirements(packages: object) -> list[str]:
+    """Write the entries of Poetry's or Pipenv's table of packages as requirements."""
+    lines = []
+    for name, details in table(packages).items():
+        extras, version = items(at(details, "extras")), details if isinstance(details, str) else at(details, "version")
+        if not at(details, "optional"):
+            lines.append(f"{name}[{','.join(map(str, extras))}]{version or ''}")
     return lines
-
-
-def _at(value: Any, *keys: str) -> Any:
-    """Follow keys through nested tables; return None where one is missing."""
-    for key in keys:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value

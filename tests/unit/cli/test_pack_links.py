@@ -97,6 +97,14 @@ def test_a_link_does_not_upload_an_ignored_target(target: str, repo: Path, capsy
     assert "innocent is left out of the deploy, because it links to ignored" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("target", [".venv/share/notes", "../node_modules/x", "out/a", "a.log", "/gone/.venv/bin/x"])
+def test_a_broken_link_to_an_ignored_path_is_left_out(target: str, repo: Path, capsys) -> None:
+    write(repo, {".gitignore": "out/\n*.log"}, "web/app.py")
+    (repo / "web/notes").symlink_to(target)
+    assert packed(repo / "web") == {"app.py"}
+    assert "notes is left out of the deploy, because it links to ignored" in capsys.readouterr().err
+
+
 def test_a_linked_folder_obeys_the_rules_of_both_places(repo: Path) -> None:
     write(repo, {".gitignore": "/lib/shared/a.key", "lib/.gitignore": "b.key", "web/.gitignore": "/shared/c.key"})
     write(repo, {}, *(f"lib/shared/{name}" for name in ("a.key", "b.key", "c.key", "d.py", "__pycache__/d")))

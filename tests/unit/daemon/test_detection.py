@@ -110,7 +110,7 @@ def test_a_new_django_project_migrates_its_sqlite_file_at_start() -> None:
     found = manifest(files)
     assert found.command.startswith("python manage.py migrate --noinput && exec python manage.py runserver")
     assert (found.release_command, found.has_database) == ("", False)
-    assert "file is lost with the replica" in detected(files)["warnings"][0]
+    assert "file is lost with the replica" in detected(files)["warnings"][-1]
 
 
 def test_django_with_a_database_url_gets_a_database_and_a_release_command() -> None:
@@ -128,12 +128,20 @@ def test_django_with_a_database_url_gets_a_database_and_a_release_command() -> N
 
 
 @pytest.mark.parametrize(
-    ("value", "is_needed"),
-    [("os.environ['KEY']", True), ("os.getenv('KEY', '')", True), ("os.getenv('KEY', 'dev')", False), ("'x'", False)],
+    ("value", "is_read", "is_needed"),
+    [
+        ("os.environ['KEY']", True, True),
+        ("os.getenv('KEY', '')", True, True),
+        ("env.str('KEY', 'dev')", True, False),
+        ("os.environ.get(\n    'KEY',\n    default=token())", True, False),
+        ("config('KEY', default='dev')", True, False),
+        ("'x'", False, False),
+    ],
 )
-def test_a_secret_key_without_a_default_gets_a_warning(value: str, is_needed: bool) -> None:
+def test_a_secret_key_from_the_environment_is_generated(value: str, is_read: bool, is_needed: bool) -> None:
     files = {**DJANGO, "requirements.txt": "django\ngunicorn", "site_/settings.py": f"SECRET_KEY = {value}"}
-    assert any("needs the variable KEY" in warning for warning in detected(files)["warnings"]) == is_needed
+    assert (manifest(files).generated_secrets, detected(files)["warnings"]) == (("KEY",) * is_read, [])
+    assert any("needs the variable KEY" in warning for warning in detected(files, rules=1)["warnings"]) == is_needed
 
 
 @pytest.mark.parametrize(
@@ -234,7 +242,9 @@ def test_a_project_that_cannot_be_deployed_gets_the_cause(files: dict[str, str],
 def test_detection_asks_for_no_file_that_it_does_not_need() -> None:
     paths = ["requirements.txt", "Procfile", ".env", "id_rsa", "app.py", "index.html"]
     assert detect("x", paths, {})["wanted"] == ["Procfile", "requirements.txt"]
-    assert detect("x", paths, {"Procfile": "web: a", "requirements.txt": "flask"})["wanted"] == []
+    texts = {"Procfile": "web: a", "requirements.txt": "flask"}
+    assert detect("x", paths, texts)["wanted"] == ["app.py"]
+    assert detect("x", paths, {**texts, "app.py": ""})["wanted"] == []
 
 
 @pytest.mark.parametrize(

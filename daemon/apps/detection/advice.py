@@ -1,0 +1,105 @@
+"""Warnings for a project that has an app.yaml: the settings of its other files that the manifest does not use."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection
+from typing import Any
+
+from daemon.apps.detection.config_files import items, parse_yaml, string, table
+from daemon.apps.detection.detect import Request, make_draft
+from daemon.apps.detection.languages import COMMANDS
+from daemon.apps.detection.local_data import local_data_warnings
+from daemon.apps.detection.manifest_text import ordered, shown
+from daemon.apps.detection.project import RULES, Draft, Project, Value
+from daemon.apps.detection.versions import choose_version, names_version
+from mesh.errors import UsageError
+
+PLATFORM_FILES = ("render.yaml", "render.yml", "app.json")
+OPTIONAL_KEYS = {"versions": "packages", "database": "DATABASE_URL", "build": "", "release_command": "", "health": ""}
+"""The keys that a manifest may lack, each with the key or variable that can take its place."""
+
+
+def manifest_warnings(project: Project, text: str, path: str, secrets: Collection[str]) -> list[str]:
+    """Give the lines that a valid manifest lacks, and warn of data in local files. Nothing here stops a deploy.
+
+    Args:
+        secrets: The names of the app's own secrets.
+
+    Raises:
+        TextsNeeded: The contents of more files are needed.
+    """
+    manifest, warnings = parse_yaml(text.removeprefix("\ufeff"), path), []
+    install = posixpath.normpath(string(manifest.get("install")) or ".")
+    inner = project.within(posixpath.dirname(install) or ".")
+    languages = _languages(manifest, install)
+    variables = {*secrets, *table(manifest.get("env"))}
+    variables |= {string(name) for key in ("secrets", "generated_secrets") for name in items(manifest.get(key))}
+    has_database = _is_on(manifest.get("database")) or "DATABASE_URL" in variables
+    try:
+        if languages and manifest.get("runtime") != "static":
+            has_bucket = _is_on(manifest.get("bucket"))
+            warnings += local_data_warnings(inner, languages[0], has_database=has_database, has_bucket=has_bucket)
+        if lines := _version_lines([inner, project], manifest, languages):
+            warnings.append(f"the app runs on each node's own version; to use the project's, add {lines} to {path}")
+        if (
+            install.endswith(("pyproject.toml", "requirements.txt"))
+            and inner.first("uv.lock")
+            and inner.first("pyproject.toml")
+        ):
+            warnings.append(f"pip installs the packages; to use uv, set `install: {inner.prefix}uv.lock` in {path}")
+        if (file := project.first(*PLATFORM_FILES)) and (lines := _platform_lines(project, manifest, file, variables)):
+            warnings.append(f"{file} is not used, because there is a manifest; to apply it, add {lines} to {path}")
+    except UsageError as error:
+        warnings.append(f"cannot compare {path} with the project's other files: {error.what}")
+    return warnings
+
+
+def _languages(manifest: dict[str, Any], install: str) -> list[str]:
+    """List the languages that a manifest uses, the app's own first."""
+    found = [] if install == "." else ["nodejs" if install.endswith("package.json") else "python"]
+    for key in ("command", "build"):
+        command = string(manifest.get(key)) or " ".join(map(string, items(manifest.get(key))))
+        found += [name for name, sign in COMMANDS.items() if sign.search(command)]
+    return list(dict.fromkeys(found))
+
+
+def _version_lines(folders: list[Project], manifest: dict[str, Any], languages: list[str]) -> str:
+    chosen = {
+        *table(manifest.get("versions")),
+        *(re.split(r"[^\w-]", string(one))[0] for one in items(manifest.get("packages"))),
+    }
+    versions: dict[str, str] = {}
+    for language in languages:
+        if language not in chosen:
+            choose_version(folders, draft := Draft("", False, RULES), language, {})
+            versions |= draft.pairs("versions") if names_version(draft) else {}
+    return f"`versions: {shown(versions)}`" if versions else ""
+
+
+def _platform_lines(project: Project, manifest: dict[str, Any], file: str, variables: Collection[str]) -> str:
+    """Give the keys and variables that detection takes from a file, and that the manifest does not have."""
+    try:
+        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), ()), RULES)
+    except UsageError as error:
+        if error.stable_code != "detect.unknown":
+            raise
+        return ""  # the file does not describe an app that could run here
+    if draft.text("kind") != string(manifest.get("kind")).removeprefix("web"):
+        return ""  # the manifest is for another of the project's apps
+    lacking: dict[str, Value] = {}
+    for key, (value, reason) in ordered(draft.choices):
+        if file not in reason or key == "resources":
+            continue
+        if key == "env":
+            lacking[key] = {name: text for name, text in draft.pairs(key).items() if name not in variables}
+        elif key == "generated_secrets":
+            lacking[key] = [name for name in draft.names(key) if name not in variables]
+        elif key in OPTIONAL_KEYS and not {key, OPTIONAL_KEYS[key]} & {*manifest, *variables}:
+            lacking[key] = value
+    return ", ".join(f"`{key}: {shown(value)}`" for key, value in lacking.items() if value)
+
+
+def _is_on(value: object) -> bool:
+    return bool(value) and string(value).lower() not in ("false", "no", "off", "null", "~")

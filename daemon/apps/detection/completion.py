@@ -1,0 +1,131 @@
+"""The keys that are chosen after the language: builds, migrations, variables and versions."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Collection
+
+from daemon.apps.detection import go_app, node_app
+from daemon.apps.detection.build_steps import MIGRATION, Step, joined, read_steps, sort_steps, without_runner
+from daemon.apps.detection.config_files import read_json
+from daemon.apps.detection.languages import COMMANDS
+from daemon.apps.detection.platform_settings import read_platform_variables
+from daemon.apps.detection.project import Draft, Project
+from daemon.apps.detection.python_packages import workspace_members
+from daemon.apps.detection.service import Service, apply_commands, apply_variables
+from daemon.apps.detection.sources import read_sources
+from daemon.apps.detection.versions import choose_version
+
+COMMAND_KEYS = ("build", "command", "release_command")
+
+
+def complete(
+    project: Project, inner: Project, draft: Draft, service: Service, secrets: Collection[str], *, is_main: bool
+) -> None:
+    """Apply the current rules to a draft that has its language's keys and its name.
+
+    Args:
+        inner: The app's folder in the project.
+        is_main: Whether this is the project's main app, which migrates the database.
+    """
+    for key in COMMAND_KEYS:
+        draft.rewrite(key, without_runner)
+    if draft.language == "go" and draft.given_command and service.build is None:
+        go_app.build_named_programs(inner, draft)
+    if service.build is None and draft.language == "nodejs" and "build" in draft.choices:
+        _move_migrations(inner, draft)
+    _start_in_project(project, inner, draft)
+    apply_commands(draft, service)
+    if is_main:
+        _add_migration(inner, draft)
+    elif not service.release:
+        draft.choices.pop("release_command", None)
+    installed = project.within(posixpath.dirname(draft.text("install")) or ".")
+    for key in COMMAND_KEYS:
+        draft.rewrite(key, lambda command: node_app.with_available_tools(installed, command))
+    add_setup(draft, inner.prefix.rstrip("/") or ".")
+    if "runtime" not in draft.choices:
+        read_platform_variables(draft, service, read_sources(inner, draft.language))
+        if service.file and draft.pairs("resources").get("memory") == "256Mi":
+            draft.reserve("512Mi", f"the platform of {service.file} gives an app as much")
+    apply_variables(draft, service, secrets)
+    if service.is_worker:
+        draft.choices.pop("sticky", None)
+    commands = " ".join(map(draft.text, COMMAND_KEYS))
+    for language, sign in COMMANDS.items():
+        if language in (draft.language, service.language) or sign.search(commands):
+            choose_version([inner, *[project] * (inner is not project)], draft, language, service.versions)
+
+
+def add_setup(draft: Draft, folder: str = ".") -> None:
+    """Start the build with the commands that install what `install:` does not, and name the packages left out."""
+    for command, reason in draft.setup:
+        if not (build := draft.text("build")):
+            draft.choose("build", joined([Step(folder, str(command))]) if "pipenv" in str(command) else command, reason)
+        elif str(command) not in build:
+            command = (
+                f"({joined([Step(folder, str(command))])})" if "pipenv" in str(command) and folder != "." else command
+            )
+            draft.choose("build", f"{command} && {build}", f"{reason}; {draft.choices['build'].reason}")
+    for other, chosen in draft.other_files.items():
+        if not COMMANDS[{"package.json": "nodejs", "go.mod": "go"}.get(other, "python")].search(draft.text("build")):
+            why = (
+                f"`install:` names one file and {chosen} was chosen"
+                if "install" in draft.choices
+                else f"this is {draft.summary}"
+            )
+            draft.warnings.append(f"the packages of {other} are not installed, because {why}")
+
+
+def _move_migrations(project: Project, draft: Draft) -> None:
+    """Take the steps that need the database out of a `build` script."""
+    build, release = sort_steps(draft, read_steps(project, ".", draft.text("build")))
+    if release and build:
+        draft.choose("build", joined(build), "the steps of the build script that need no database")
+        if "release_command" not in draft.choices:
+            draft.choose("release_command", joined(release), "from the build script; a build cannot reach the database")
+
+
+def _start_in_project(project: Project, inner: Project, draft: Draft) -> None:
+    """Make the paths and commands of an app in a subfolder relative to the project's folder."""
+    if not (folder := inner.prefix.rstrip("/")):
+        return
+    for key in COMMAND_KEYS:
+        draft.rewrite(key, lambda command: joined([Step(folder, command)]))
+    draft.rewrite("install", lambda file: file if _is_member(project, inner, file) else f"{folder}/{file}")
+    if draft.text("install") == "pyproject.toml":  # that of the workspace
+        draft.rewrite("install", lambda _: "uv.lock")
+    if "runtime" in draft.choices:
+        draft.choose("root", posixpath.normpath(f"{folder}/{draft.text('root')}"), "the folder to serve")
+
+
+def _is_member(project: Project, inner: Project, file: str) -> bool:
+    """Return whether a subfolder's packages are installed with those of a workspace at the top."""
+    if file == "pyproject.toml":
+        return "uv.lock" in project.paths and inner.prefix.rstrip("/") in workspace_members(project)
+    if file != "package.json" or inner.first(*node_app.LOCK_FILES):
+        return False
+    return "pnpm-workspace.yaml" in project.paths or "workspaces" in read_json(project, "package.json")
+
+
+def _add_migration(inner: Project, draft: Draft) -> None:
+    """Migrate a database that no command migrates: a built-in one once, and a SQLite file in each replica."""
+
+    def migrates(*keys: str) -> bool:
+        commands = [draft.text(key) for key in keys]
+        scripts = [posixpath.normpath(path) for one in commands for path in re.findall(r"[\w./-]++(?<=\.sh)", one)]
+        if draft.language == "nodejs":
+            commands.append(str(read_json(inner, "package.json").get("scripts", "")) if "command" in keys else "")
+        texts = [*commands, *map(inner.text, scripts[:3])]
+        return any(MIGRATION.search(line[:1000]) for text in texts for line in text.split("\n"))
+
+    if not draft.migration:
+        return
+    migration = joined([Step(inner.prefix.rstrip("/") or ".", draft.migration)])
+    if "database" in draft.choices and "release_command" not in draft.choices and not migrates("command"):
+        draft.choose("release_command", migration, "it migrates the database once, before each release starts")
+    is_local = draft.has_sqlite and (draft.ignores_database or not draft.has_database)
+    if is_local and not migrates("command", "build"):
+        reason = f"{draft.choices['command'].reason}, after creating the SQLite tables"
+        draft.choose("command", f"{f'({migration})' if inner.prefix else migration} && {draft.text('command')}", reason)

@@ -1,0 +1,61 @@
+"""The variables by which an app's own code finds its secret key and tells production from development."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from daemon.apps.detection.project import Draft
+from daemon.apps.detection.service import Service
+
+RENDER_HOST = "RENDER_EXTERNAL_HOSTNAME"
+RENDER_URL = "RENDER_EXTERNAL_URL"
+
+_FROM_ENVIRONMENT = (
+    r"[ \t]*+(?::[ \w]{1,20})?=[\s(]*+(?:str\()?(?:(?:\w+\.)?(?:_?get_?)?env[\w.]*+|(?:decouple\.)?config)[(\[]\s*+"
+    r"""["']([A-Z_][A-Z0-9_]{0,99})["']"""
+)
+_DJANGO_KEY = re.compile(rf"^[ \t]*+SECRET_KEY{_FROM_ENVIRONMENT}", re.MULTILINE)
+_FLASK_KEY = re.compile(
+    rf"""(?:^[ \t]*+SECRET_KEY|\bapp\.secret_key|\bconfig\[["']SECRET_KEY["']\]){_FROM_ENVIRONMENT}""", re.M
+)
+_OWN_KEY = re.compile(r"(FLASK_|APP_|SESSION_)?SECRET(_KEY)?|FLASK_(SESSION_)?KEY")
+_TESTS_RENDER = re.compile(r"""["']RENDER["']|\benv\.RENDER\b""")
+
+
+def read_platform_settings(draft: Draft, settings: str) -> None:
+    """Give Django its key, and turn on the production settings that it has for Heroku if they can work here."""
+    if key := _DJANGO_KEY.search(settings):
+        _generate(draft, key[1], "Django")
+    if not re.search(r"""["']DYNO["']""", settings):
+        return
+    if re.search(r"^[ \t]++SECURE_SSL_REDIRECT *= *True", settings, re.MULTILINE):
+        why = "they redirect to HTTPS"
+    elif "dj_database_url" in settings and not draft.has_database:
+        why = "they need PostgreSQL, and the app installs no driver"
+    else:
+        draft.extend("env", {"DYNO": "web.1"}, "Django's settings test DYNO for production")
+        return
+    draft.ignores_database = draft.ignores_database or "sqlite" in settings
+    draft.warnings.append(
+        f"Django's settings for Heroku are not active, because {why}; once they can work, turn them on with "
+        "`freecloud secrets set --app NAME DYNO=web.1`"
+    )
+
+
+def read_platform_variables(draft: Draft, service: Service, sources: Mapping[str, str]) -> None:
+    """Give Flask its key, and set those of Render's variables that the app reads."""
+    code = "\n".join(sources.values())
+    if "flask" in code and (key := _FLASK_KEY.search(code)) and _OWN_KEY.fullmatch(key[1]):
+        _generate(draft, key[1], "Flask")
+    if (service.file.startswith("render") or _TESTS_RENDER.search(code)) and "RENDER" not in service.generated:
+        draft.extend("env", {"RENDER": "true"}, "apps test RENDER to turn their debug mode off")
+    if RENDER_HOST in code and RENDER_HOST not in service.generated:
+        service.own_host.append(RENDER_HOST)
+    if RENDER_URL in code and RENDER_URL not in draft.pairs("env"):
+        service.missing.append(RENDER_URL)
+
+
+def _generate(draft: Draft, name: str, framework: str) -> None:
+    if name not in draft.pairs("env") and not name.startswith("FREECLOUD_"):
+        draft.extend("generated_secrets", [name], f"{framework} reads its secret key from {name}")

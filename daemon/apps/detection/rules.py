@@ -1,0 +1,39 @@
+"""The choice of the version of the detection rules for a deploy."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from daemon.apps.detection.detect import name_from
+from daemon.apps.detection.project import RULES
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import PACKAGES_LEVEL
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
+
+
+def newest_rules(feature_level: int | None) -> int:
+    """Return the highest version whose keys a mesh accepts."""
+    return RULES if (feature_level or 0) >= PACKAGES_LEVEL else 1
+
+
+def app_names(folder: str, name: str, process: str) -> list[str]:
+    """List the name that a detected app may get, then that of the project's main app."""
+    names = [name, name.removesuffix("-" + process.replace("_", "-"))] if name else []
+    if not name:
+        with suppress(UsageError):  # detection reports a folder name that gives no app name
+            names = [name_from(folder, process), name_from(folder)]
+    return list(dict.fromkeys(names))
+
+
+def rules_of(app: App | None, newest: int) -> int:
+    """Return the version for an app, which is the first of `app_names` that exists.
+
+    An app without a version was deployed from a manifest or by an earlier dashboard, and keeps the first rules too.
+    An app that has never run has nothing to keep.
+    """
+    if app is None or (app["state"] == "failed" and app["previous_stable"] is None and not app["healthy"]):
+        return newest
+    return min(app.get("detection") or 1, newest)

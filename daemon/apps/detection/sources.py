@@ -1,0 +1,47 @@
+"""The source files of a project in which its settings and its use of storage are most likely to show."""
+
+from __future__ import annotations
+
+import re
+
+from daemon.apps.detection.project import Project
+
+SOURCES_MAX = 40
+BATCH = 5
+CHARACTERS_MAX = 200_000
+"""No further batch is read after this much text, because a browser must send all of it in one request."""
+
+_SUFFIXES = {"python": r"py", "nodejs": r"[cm]?[jt]s"}
+_NOT_THE_SERVER = re.compile(
+    r"(^|/)(\.|(tests?|__tests__|e2e|spec|docs?|examples?|migrations|alembic|scripts|tools|bin|public|static|assets|"
+    r"dist|build|vendor|client|frontend|components)/|(test_\w*|tests|conftest|setup|seed\w*|gulpfile)\.)|"
+    r"[._](test|spec|min|d|config)\.\w+$"
+)
+_TELLING = re.compile(r"settings|config|database|\bdb\b|_db\b|\bdb_|sqlite|stor(e|age)|upload|multer|knexfile")
+_USUAL = re.compile(r"\b(app|main|server|index|application|api|models?|routes?|routers|views|__init__|extensions)\b")
+
+
+def read_sources(project: Project, language: str) -> dict[str, str]:
+    """Return the text of a few files in a language, without comment lines."""
+    suffix = re.compile(rf"\.({_SUFFIXES.get(language, '(?!)')})$")
+
+    def rank(path: str) -> tuple[int, int, str]:
+        is_usual = _USUAL.search(path) is not None
+        kind = (
+            0
+            if _TELLING.search(path.lower()) or (is_usual and "/" not in path)
+            else 1
+            if is_usual or "/" not in path
+            else 2
+        )
+        return kind, path.count("/"), path
+
+    paths = sorted(
+        (path for path in project.paths if suffix.search(path) and not _NOT_THE_SERVER.search(path)), key=rank
+    )
+    sources: dict[str, str] = {}
+    for start in range(0, SOURCES_MAX, BATCH):
+        if sum(len(project.text(path)) for path in sources) < CHARACTERS_MAX:
+            project.need(batch := paths[start : start + BATCH])
+            sources |= {path: re.sub(r"(?m)^[ \t]*+(#|//).*", "", project.text(path)) for path in batch}
+    return sources

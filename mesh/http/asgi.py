@@ -76,7 +76,7 @@ def scope_of(exchange: Exchange) -> Scope:
     """Build the ASGI connection scope of an HTTP request."""
     request, endpoints = exchange.request, exchange.endpoints
     peer = endpoints.peer
-    path = request.path.decode()  # the parser accepts only ASCII
+    path = request.path.decode()  # the parser accepts only ASCII, without `allows_raw_targets`
     extensions = {} if peer is None else {"freecloud.peer": {"pid": peer.pid, "uid": peer.uid, "gid": peer.gid}}
     return {
         "type": "http",

@@ -44,8 +44,8 @@ _PATH = re.compile(rb"/%b(?:%%[0-9A-Fa-f]{2}%b)*" % (_UNESCAPED, _UNESCAPED))
 _QUERY = re.compile(rb"[!$-;=?-~]*")
 """A valid query string. It allows what browsers leave unescaped ([, ], |, ^ and braces), but not ", <, > or #."""
 
-_RAW_TARGET = re.compile(rb"[^\x00-\x20\x7f#]*")
-"""A target that a proxy passes on. It excludes the bytes that could end a request line, and fragments."""
+_RAW_TARGET = re.compile(rb"(?:[^\x00-\x20\x7f#?%]++|%[0-9A-Fa-f]{2})*+(?:\?[^\x00-\x20\x7f#]*)?")
+"""A target that a proxy passes on: no control character, space or fragment, and no broken escape in the path."""
 
 _USUAL_LINE = re.compile(
     rb"(GET|HEAD|POST|PUT|DELETE) ((%b)(?:\?(%b))?) HTTP/1\.1\r\n" % (_PATH.pattern, _QUERY.pattern)

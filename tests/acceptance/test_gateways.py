@@ -166,6 +166,36 @@ def test_redirects_uploads_and_websockets_pass(world: World, url: str, app: str)
         assert connection.recv(100) == b"\x81\x05hello"
 
 
+@pytest.mark.soak
+def test_an_apps_http_settings_hold_at_both_gateways(world: World) -> None:
+    lines = "public: true\nuntrusted: hosted\nreplicas: 3\nsticky: true\nhttp: {max_body: 300Mi}"
+    deploy(world.laptop, "chat", f"{lines}\nresources: {{memory: 320Mi}}")  # it reads a body whole
+    cookies = {}
+
+    def has_met_every_replica() -> bool:
+        status, headers, body = world.visitor.fetch(f"{world.urls['server']}/apps/chat/")
+        if status == 200:
+            assert headers["set-cookie"].endswith("; Path=/apps/chat/; HttpOnly; Secure; SameSite=None")
+            cookies[headers["set-cookie"].partition(";")[0]] = json.loads(body)["node"]
+        return len(cookies) == 3
+
+    try:
+        wait_until("all replicas answer", has_met_every_replica)
+        assert "hosted" in cookies.values()
+        for url in world.urls.values():
+            for cookie, node in [*cookies.items()] * 3:
+                status, headers, body = world.visitor.fetch(f"{url}/apps/chat/", headers={"Cookie": cookie})
+                assert (status, json.loads(body)["node"], headers.get("set-cookie")) == (200, node, None)
+        elsewhere = next(cookie for cookie, node in cookies.items() if node == "server")
+        large = bytes(260 << 20)  # more than a node's own limit
+        seen = world.seen(
+            f"{world.urls['hosted']}/apps/chat/", method="POST", body=large, headers={"Cookie": elsewhere}
+        )
+        assert (seen["node"], seen["sha256"]) == ("server", hashlib.sha256(large).hexdigest())
+    finally:
+        world.laptop.run("apps", "remove", "chat")
+
+
 def test_a_response_is_streamed(world: World, url: str) -> None:
     with closing(http.client.HTTPConnection(urlsplit(url).netloc)) as connection:
         connection.sock = world.connect(url)

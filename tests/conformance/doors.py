@@ -7,6 +7,7 @@ import hashlib
 import os
 import re
 import ssl
+import string
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -14,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import trio
 import trio.testing
@@ -22,6 +24,7 @@ from daemon.config.limits import NodeLimits
 from daemon.config.serving_limits import for_api, for_ingress
 from daemon.config.tls import api_tls
 from mesh.http.asgi import asgi_handler, serve_asgi
+from mesh.http.exchange import Exchange
 from mesh.security.identity import create_identity
 from tests.unit.http.client import ClientConnection
 from tests.unit.ingress.replicas import field_of, table_of, target_of
@@ -80,7 +83,7 @@ class Door:
             yield self.port
         elif self.name == "relay":
             async with field_of(INGRESS) as field:
-                await field.replica(APPS[0], asgi_handler(echo))
+                await field.replica(APPS[0], lenient_echo)
                 await field.raw_replica(APPS[0], partial(tap, field.upstreams.ports[APPS[0]], self.forwarded))
                 field.upstreams.ports |= dict.fromkeys(APPS, field.upstreams.ports[APPS[0]])
                 field.ingress.set_routes(table_of(*APPS))
@@ -95,6 +98,12 @@ class Door:
                     listeners = await nursery.start(partial(trio.serve_tcp, secure, 0, host="127.0.0.1"))
                 yield listeners[0].socket.getsockname()[1]
                 nursery.cancel_scope.cancel()
+
+
+async def lenient_echo(exchange: Exchange) -> None:
+    """Echo a request whose path may have raw bytes, which the ingress passes on and the ASGI host does not expect."""
+    exchange.request.path = quote(exchange.request.path, safe=string.punctuation).encode()
+    await asgi_handler(echo)(exchange)
 
 
 @cache

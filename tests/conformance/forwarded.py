@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 
 HEAD = re.compile(
-    rb"[!#-'*+.0-9A-Z^-z|~-]+ (?P<target>/[!-~]*|\*) HTTP/1\.1\r\n"
+    rb"[!#-'*+.0-9A-Z^-z|~-]+ (?P<target>/[!-~\x80-\xff]*|\*) HTTP/1\.1\r\n"
     rb"(?P<fields>(?:[!#-'*+.0-9^-z|~-]+: (?:[!-~\x80-\xff](?:[\t -~\x80-\xff]*[!-~\x80-\xff])?)?\r\n)+)\r\n"
 )
 FRAMING = re.compile(rb"content-length: (?P<length>0|[1-9]\d*)|transfer-encoding: chunked")

@@ -12,6 +12,7 @@ import trio
 
 from mesh.errors import UnreachableError
 from mesh.http.exchange import Exchange
+from mesh.http.limits import HttpLimits
 from mesh.http.server import HttpServer, Shed
 from mesh.http.streams import ByteStream
 from mesh.names import NodeId
@@ -78,7 +79,7 @@ class Field:
         """A replica that speaks HTTP."""
         listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
         self.upstreams.ports[target] = listeners[0].socket.getsockname()[1]
-        server = HttpServer(answer)
+        server = HttpServer(answer, HttpLimits(allows_raw_targets=True))
         await self._nursery.start(server.run, listeners)
         return server
 

@@ -15,7 +15,7 @@ RAW = [
     b"/caf\xe9?q=\xff",
     b'/?filter={"a":[1]}',
     b'/{id}/"x"/<y>/`z`/a\\b?q=<b>',
-    b"/100%",
+    b"/%C3%A9\xc3\xa9?share=100%",
 ]
 
 
@@ -42,6 +42,10 @@ async def test_raw_bytes_reach_the_app_unchanged(target):
 @pytest.mark.parametrize("byte", [b"\0", b"\t", b"\n", b"\r", b"\x0b", b"\x1b", b"\x7f", b" ", b"#"])
 async def test_control_characters_spaces_and_fragments_are_refused(byte):
     assert await send(b"/?q=\xc3\xa9%bx" % byte) == (b"400", [])
+
+
+async def test_a_broken_escape_in_the_path_is_refused():
+    assert await send(b"/100%") == (b"400", [])
 
 
 @pytest.mark.parametrize("target", RAW)

@@ -10,13 +10,14 @@ from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequenc
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
+from typing import TYPE_CHECKING
 
 import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
-from consensus.ledger.ledger_entries import PutRelease, RemoveApp, ScaleApp, SetApp
-from consensus.ledger.ledger_runs import RestartApp, for_runs
+from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp, SetApp
+from consensus.ledger.ledger_runs import ReplaceRelease, RestartApp, SwitchApp, for_runs
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
 from gossip.members import MemberState
 from gossip.view import MemberView
@@ -27,7 +28,15 @@ from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.retention import needed_bundles
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.app_secrets import with_pending_secrets
-from scheduler.manifest.manifest import APPS_LEVEL, Manifest, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest import (
+    APPS_LEVEL,
+    SETTINGS_LEVEL,
+    Manifest,
+    decode_manifest,
+    encode_manifest,
+    fit_to_level,
+    require_settings_level,
+)
 from scheduler.planning.cluster_view import look
 from scheduler.planning.dry_run import Forecast, forecast_deploy
 from scheduler.planning.model import ClusterView, Condition, condition_of
@@ -37,6 +46,9 @@ from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_
 from scheduler.planning.spread import crowded
 from scheduler.shared_databases import check_removable, check_shared_database
 
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
 COPIES = 2
 FIVE = 5
 COPIES_OF_FIVE = 3
@@ -45,6 +57,9 @@ PUSH_S = 20.0
 RETRIES = 3
 DEBT_RETRY_S = 30.0
 FRESH_S = 5.0
+
+OUTDATED_DRAFT = "app.changed"
+"""The code of the error for a draft whose base is no longer the current release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +113,12 @@ class Scheduler:
     # --- changing ---------------------------------------------------------------------------------------------
 
     async def deploy(
-        self, manifest_text: str, bundle: str | AsyncIterable[bytes], *, lock_id: str = "", deadline: float
+        self, wanted: Draft | str, bundle: str | AsyncIterable[bytes], *, lock_id: str = "", deadline: float
     ) -> Deployed:
         """Make this the app's current release.
 
         Args:
-            manifest_text: The app.yaml.
+            wanted: The release's draft, or the app.yaml to make one from.
             bundle: The name of a source that is in the store, or the archive itself.
             lock_id: Selects the exact versions of the release's packages; see `Packages`.
             deadline: For the copy and the agreement together.
@@ -112,11 +127,11 @@ class Scheduler:
             ManifestError: With line and column.
             UsageError, ExhaustedError: The source is nothing that a node could unpack.
             MissingError: The source is not here, or a secret that it names is not set.
-            ConflictError: The app was deployed from elsewhere again and again meanwhile.
+            ConflictError: The app was changed meanwhile. With the code `OUTDATED_DRAFT`, a new draft can succeed.
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
-        manifest = parse_manifest(manifest_text)
-        manifest = replace(manifest, packages=replace(manifest.packages, lock_id=lock_id))
+        draft = await self.draft(wanted, deadline=deadline) if isinstance(wanted, str) else wanted
+        manifest = replace(draft.manifest, packages=replace(draft.manifest.packages, lock_id=lock_id))
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
         self._check(manifest)
         if not isinstance(bundle, str):
@@ -129,14 +144,52 @@ class Scheduler:
             raise UsageError(
                 f"install file {manifest.install} not found in the source", hint="check `install` in app.yaml"
             )
-        wanted = COPIES - 1
         others = await self._exchange.push(
-            bundle, self._candidates(), wanted, deadline=min(deadline, trio.current_time() + PUSH_S)
+            bundle, self._candidates(), COPIES - 1, deadline=min(deadline, trio.current_time() + PUSH_S)
         )
         holders = (self._me, *others)
         debts = () if len(holders) >= COPIES else (self._debt_text(),)
-        number, notice = await self._put_release(manifest, manifest_text, bundle, holders, deadline)
+        number, notice = await self._put_release(replace(draft, manifest=manifest), bundle, holders, deadline)
         return Deployed(manifest.name, number, holders, debts, (notice,) if notice else ())
+
+    async def draft(self, manifest_text: str, unedited: str | None = None, *, deadline: float | None) -> Draft:
+        """Combine an app.yaml with the app's stored settings. Without a deadline, they may be out of date."""
+        from scheduler.manifest.drafts import draft_deploy
+
+        name = parse_manifest(manifest_text).name
+        if deadline is not None:
+            await self._ledger.read_barrier(deadline=deadline)
+        if self._level() >= SETTINGS_LEVEL:
+            return draft_deploy(manifest_text, self._current(name), unedited)
+        draft = draft_deploy(manifest_text, self._current(name))
+        notice = "edited settings last only until the next deploy, because some nodes are not upgraded yet"
+        return draft if unedited in (None, manifest_text) else replace(draft, notices=(notice,))
+
+    async def draft_change(
+        self, app: str, values: Mapping[str, str], unset: Sequence[str], *, deadline: float
+    ) -> Draft:
+        """Draft a release with the current source and other stored settings; see `draft_change`."""
+        from scheduler.manifest.drafts import draft_change
+
+        await self._ledger.read_barrier(deadline=deadline)
+        if (base := self._current(app)) is None:
+            raise _no_app(app)
+        require_settings_level("apps set" if values else "apps unset", self._level())
+        return draft_change(base, values, unset)
+
+    async def fetch_source(self, bundle: str, *, deadline: float) -> None:
+        """Copy a release's source to this node, unless it is here."""
+        holders = holders_first(self._me, bundle, self._ledger.state.releases, self._sights())
+        await self._exchange.ensure(bundle, holders, deadline=deadline)
+
+    async def switch(self, app: str, *, stop: bool, deadline: float) -> bool:
+        """Stop an app, or start it again. Return false if it was in that state already."""
+        await self._ledger.read_barrier(deadline=deadline)
+        self._app(app)
+        require_settings_level("apps stop" if stop else "apps start", self._level())
+        committed = await self._ledger.propose(for_runs(SwitchApp(app, stop)), deadline=deadline)
+        await self._ledger.wait_index(committed.index, deadline=deadline)
+        return bool(committed.detail)
 
     async def scale(self, app: str, replicas: int, *, deadline: float) -> None:
         """Want so many replicas from now on."""
@@ -176,7 +229,8 @@ class Scheduler:
             raise MissingError(f"app {app} has no earlier stable release", hint="choose a release with --to RELEASE")
         if (app, target) not in self._ledger.state.releases:
             raise MissingError(
-                f"release {target} of app {app} not found", hint=f"run `freecloud apps show {app}` to see its releases"
+                f"release {target} of app {app} not found",
+                hint=f"run `freecloud apps releases {app}` to see its releases",
             )
         manifest = decode_manifest(self._ledger.state.releases[app, target].manifest)
         if manifest.release_command and target not in self._ledger.state.runs.of(app).released:
@@ -217,6 +271,9 @@ class Scheduler:
                 why=f"the mesh is at feature level {self._level()}, and this needs {APPS_LEVEL}",
                 hint="upgrade the remaining nodes",
             )
+        if self._ledger.state.runs.is_stopped(app):
+            hint = f"run `freecloud apps start {app}`"
+            raise RefusedError(f"cannot restart {app}", why="it is stopped", hint=hint, code="app.stopped")
         view = look(trio.current_time(), self._ledger.state, self._sights())
         has_run = known.previous_stable or any(each.app == app for each in view.assignments.values())
         if not has_run and is_held(view, known, self._manifest(known)):
@@ -269,7 +326,9 @@ class Scheduler:
             f"{app}: release {known.current} is {known.state.value}" + (f" ({known.reason})" if known.reason else "")
         ]
         placed = [one for _, one in sorted(view.assignments.items()) if one.app == app]
-        lines.append(f"replicas: {known.replicas} desired, {len(placed)} placed")
+        if view.is_stopped(app):
+            lines.append(f"the app is stopped; start it with `freecloud apps start {app}`")
+        lines.append(f"replicas: {0 if view.is_stopped(app) else known.replicas} desired, {len(placed)} placed")
         lines += [_replica_line(view, assignment) for assignment in placed]
         plan = reconcile(replace(view, wall_ms=self._now_ms()))
         lines += [f"next: {reason.text}" for reason in plan.reasons if reason.app == app]
@@ -282,10 +341,16 @@ class Scheduler:
         return self._manifest(self._app(app))
 
     def release_progress(self, app: str, release: int) -> str:
-        """Describe the release command that holds back this rollout; return "" if there is none."""
+        """Describe the release command that holds back this rollout; return "" if there is none.
+
+        Raises:
+            ConflictError: The app is stopped, so the rollout cannot make progress.
+        """
         known = self._ledger.state.apps.get(app)
         if known is None or known.current != release or known.state is not ReleaseState.ROLLING:
             return ""
+        if self._ledger.state.runs.is_stopped(app):
+            raise ConflictError(f"app {app} is stopped", code="app.stopped")
         view = look(trio.current_time(), self._ledger.state, self._sights())
         return release_status(view, known) if is_held(view, known, self._manifest(known)) else ""
 
@@ -307,18 +372,25 @@ class Scheduler:
     # --- parts ------------------------------------------------------------------------------------------------
 
     async def _put_release(
-        self, manifest: Manifest, text: str, bundle: str, holders: tuple[NodeId, ...], deadline: float
+        self, draft: Draft, bundle: str, holders: tuple[NodeId, ...], deadline: float
     ) -> tuple[int, str]:
         """Propose the release under the next free number; return that number and the notice about the scale."""
-        size = self._store.size_of(bundle)
-        manifest = with_pending_secrets(manifest, self._ledger.state.secrets)
-        encoded = encode_manifest(fit_to_level(manifest, self._level()))
+        size, base = self._store.size_of(bundle), draft.base
+        manifest = with_pending_secrets(draft.manifest, self._ledger.state.secrets)
+        name, before = manifest.name, None if base is None else decode_manifest(base.manifest)
         for attempt in range(RETRIES):
-            number = self._next_number(manifest.name)
-            release = Release(manifest.name, number, bundle, size, encoded, text, self._now_ms(), holders)
-            app = self._ledger.state.apps.get(manifest.name)
-            before = None if app is None else self._manifest(app)
-            entry = PutRelease(release, replicas_at_first(app, manifest, before))
+            if self._current(name) != base:
+                raise ConflictError(f"{name} was changed meanwhile", hint="try again", code=OUTDATED_DRAFT)
+            number, app = self._next_number(name), self._ledger.state.apps.get(name)
+            if app is not None:
+                origin = replace(manifest.origin, replaces=app.current, replicas_before=app.replicas)
+                manifest = replace(manifest, origin=origin)
+            encoded = encode_manifest(fit_to_level(manifest, self._level()))
+            release = Release(name, number, bundle, size, encoded, draft.written, self._now_ms(), holders)
+            replicas = replicas_at_first(app, manifest, before)
+            entry: Entry = PutRelease(release, replicas)
+            if base is not None and self._level() >= SETTINGS_LEVEL:
+                entry = for_runs(ReplaceRelease(release, replicas, base.number, base.created_ms))
             try:
                 committed = await self._ledger.propose(entry, deadline=deadline)
             except ConflictError:
@@ -350,6 +422,10 @@ class Scheduler:
 
     def _manifest(self, app: App) -> Manifest:
         return decode_manifest(self._ledger.state.releases[app.name, app.current].manifest)
+
+    def _current(self, name: str) -> Release | None:
+        state = self._ledger.state
+        return state.releases[name, state.apps[name].current] if name in state.apps else None
 
     def _next_number(self, app: str) -> int:
         return 1 + max((number for name, number in self._ledger.state.releases if name == app), default=0)

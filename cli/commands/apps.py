@@ -6,7 +6,8 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands import app_exec, app_removal, autoscaling
+from cli.commands import app_exec, app_removal, app_settings, autoscaling
+from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, client_of, verb, verbs
 from cli.providers import sites_apps
 from cli.replica_scores import print_scores
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
         App,
         AppReasons,
         Apps,
+        AppStopped,
         AppSummary,
         LogLine,
         PublishedApp,
@@ -28,11 +30,22 @@ if TYPE_CHECKING:
         Scaled,
     )
 
+STOP_TIMEOUT_S = 60.0
+
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     place = verbs(parser, "freecloud apps list")
     verb(place, "list", "list all apps", list_apps, "freecloud apps list")
-    _named(place, "show", "show an app and its replicas", show_app, "freecloud apps show web")
+    show = _named(place, "show", "show an app, its replicas and its settings", show_app, "freecloud apps show web")
+    show.add_argument("--all", action="store_true", help="also show the settings that have their default value")
+    summary, example = "change settings in a new release", "freecloud apps set web resources.memory=1Gi env.MODE=live"
+    app_settings.configure_set(_named(place, "set", summary, app_settings.set_settings, example))
+    summary, example = "remove settings in a new release", "freecloud apps unset web env.MODE"
+    app_settings.configure_unset(_named(place, "unset", summary, app_settings.unset_settings, example))
+    summary = "list an app's releases with their commits and changes"
+    _named(place, "releases", summary, app_settings.list_releases, "freecloud apps releases web")
+    _named(place, "stop", "stop an app's replicas and cron jobs", stop_app, "freecloud apps stop web")
+    _named(place, "start", "start a stopped app", start_app, "freecloud apps start web")
     _named(place, "why", "explain the placement of an app's replicas", why_app, "freecloud apps why web")
     scale = _named(place, "scale", "change the number of replicas", scale_app, "freecloud apps scale web --replicas 5")
     scale.add_argument("--replicas", type=int, required=True, metavar="N", help="number of replicas to run")
@@ -88,7 +101,13 @@ def list_apps(options: argparse.Namespace) -> int:
 
 
 def _state(app: AppSummary) -> str:
-    return "idle" if app.get("idle") else app["state"]
+    return "stopped" if app.get("stopped") else "idle" if app.get("idle") else app["state"]
+
+
+def _replicas(app: AppSummary) -> str:
+    if app.get("stopped"):
+        return f"{app['replicas_at_start']} after `freecloud apps start {app['name']}`"
+    return f"{app['healthy']} of {app['replicas']} healthy{output.asleep(app)}"
 
 
 def _url(app: AppSummary) -> str:
@@ -111,7 +130,8 @@ def show_app(options: argparse.Namespace) -> int:
             "name": app["name"],
             "state": _state(app) + (f" ({app['reason']})" if app["reason"] else ""),
             "release": str(app["release"]),
-            "replicas": f"{app['healthy']} of {app['replicas']} healthy{output.asleep(app)}",
+            **({"commit": commit} if (commit := app_settings.commit_of(app)) else {}),
+            "replicas": _replicas(app),
             **autoscaling.fields(app),
             "url": _url(app),
         }
@@ -131,7 +151,10 @@ def show_app(options: argparse.Namespace) -> int:
     ]
     output.table(["replica", "health", "release", "node", "zone", "restarts", "updated", "detail"], rows)
     autoscaling.print_changes(app)
-    if jobs := app.get("cron"):  # an older daemon sends neither field
+    if settings := app.get("settings"):  # an older daemon sends none of these fields
+        output.line("")
+        app_settings.print_settings(settings, with_defaults=options.all)
+    if jobs := app.get("cron"):
         output.line("")
         rows = [[job["name"], job["schedule"], job["next_at"] or "-", job["command"]] for job in jobs]
         output.table(["cron job", "schedule (UTC)", "next run", "command"], rows)
@@ -203,6 +226,19 @@ def restart_app(options: argparse.Namespace) -> int:
     return 0 if last["outcome"] == "restarted" else 1
 
 
+def stop_app(options: argparse.Namespace) -> int:
+    answer: AppStopped = client_of(options).post(f"/v1/apps/{segment(options.app)}/stop", timeout=STOP_TIMEOUT_S)
+    state = "is stopped" if answer["changed"] else "was already stopped"
+    if answer["stopping"]:
+        state = f"is stopping, and {output.count(answer['stopping'], 'replica')} did not exit yet"
+    back = f"`freecloud apps start {options.app}` brings back {output.count(answer['replicas_at_start'], 'replica')}"
+    return _done(options, answer, f"{options.app} {state}; {back}")
+
+
+def start_app(options: argparse.Namespace) -> int:
+    return follow_rollout(options, client_of(options), f"/v1/apps/{segment(options.app)}/start", {})
+
+
 def why_app(options: argparse.Namespace) -> int:
     answer: AppReasons = client_of(options).get(f"/v1/apps/{segment(options.app)}/why")
     if options.json:
@@ -217,13 +253,17 @@ def why_app(options: argparse.Namespace) -> int:
 def scale_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/scale"
     answer: Scaled = client_of(options).post(path, {"replicas": options.replicas})
-    return _done(options, answer, f"{options.app} is scaling to {output.count(options.replicas, 'replica')}")
+    doing = "is stopped, and will start with" if answer.get("stopped") else "is scaling to"
+    return _done(options, answer, f"{options.app} {doing} {output.count(options.replicas, 'replica')}")
 
 
 def rollback_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/rollback"
     answer: RolledBack = client_of(options).post(path, {"to": options.to})
-    return _done(options, answer, f"{options.app} is rolling back to release {answer['release']}")
+    for change in () if options.json else answer.get("changes", ()):
+        output.note(f"  {change['text']}", as_is=True)
+    doing = "is stopped, and will start with" if answer.get("stopped") else "is rolling back to"
+    return _done(options, answer, f"{options.app} {doing} release {answer['release']}")
 
 
 def logs_app(options: argparse.Namespace) -> int:
@@ -237,7 +277,7 @@ def logs_app(options: argparse.Namespace) -> int:
     return 0
 
 
-def _done(options: argparse.Namespace, answer: Scaled | RolledBack, text: str) -> int:
+def _done(options: argparse.Namespace, answer: Scaled | RolledBack | AppStopped, text: str) -> int:
     if options.json:
         output.result(answer)
     else:

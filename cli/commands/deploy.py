@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 import sys
+import tarfile
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -83,12 +84,17 @@ def run(options: argparse.Namespace) -> int:
     if values:  # both refuse what the deploy would refuse, before any secret changes
         client.post("/v1/apps/plan", {"manifest": text})
         set_app_secrets(client, app, values, manifest=text, dry_run=True)
-    bundle = _upload(client, source, folder, env_files)
+    bundle, uploaded = _upload(client, source, folder, env_files)
     if values:
         _store_secrets(client, app, text, values, dry_run=False)
     request: dict[str, object] = {"manifest": text, "bundle": bundle["bundle"]}
     if options.refresh_packages:  # an older node refuses the field
         request["refresh_packages"] = True
+    if checked.get("stores_settings"):
+        from cli.git.commit import checkout_of
+
+        if checkout := checkout_of(folder, uploaded):
+            request |= {"commit": checkout.commit, "dirty": checkout.is_dirty}
     return follow_rollout(options, client, "/v1/apps", request)
 
 
@@ -206,16 +212,20 @@ def _plan(options: argparse.Namespace, client: Client, app: str, text: str, valu
     return 0
 
 
-def _upload(client: Client, source: Path, project: Path, env_files: list[Path]) -> Bundle:
+def _upload(client: Client, source: Path, project: Path, env_files: list[Path]) -> tuple[Bundle, list[Path]]:
+    """Upload the source. Return the bundle and the files that it was made from."""
     bundle: Bundle
     if source.is_file():
         with source.open("rb") as content:
             bundle = client.send_file("POST", "/v1/bundles", content)
-        return bundle
+        return bundle, [source.resolve()]
     from cli.commands.pack import pack
 
     with tempfile.TemporaryFile() as content:
         pack(source, content, project, without=[path for path in env_files if path.is_file()])
         content.seek(0)
+        with tarfile.open(fileobj=content) as archive:
+            names, top = archive.getnames(), source.resolve()
+        content.seek(0)
         bundle = client.send_file("POST", "/v1/bundles", content)
-    return bundle
+    return bundle, [top / name for name in names]

@@ -47,7 +47,8 @@ def run(options: argparse.Namespace) -> int:
             "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
             "peers": _sees(status["sees"]),
             **version_fields(status),
-            "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})",
+            "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})"
+            + (f", {apps['stopped']} stopped" if "stopped" in apps else ""),
             "database": f"{output.count(status['database']['connections'], 'connection')} to this node",
         }
         | ({"raft": f"epoch {mesh['epoch']}, index {quorum['index']}"} if options.verbose else {})

@@ -38,6 +38,17 @@ class Repository(NamedTuple):
     common_dir: Path  # differs from git_dir in a linked work tree
 
 
+class IndexEntry(NamedTuple):
+    """A tracked file as it was when it was last staged."""
+
+    path: bytes
+    mode: int
+    name: bytes  # of its object
+    size: int  # modulo 2**32
+    modified_ns: int
+    is_skipped: bool  # left out of a sparse checkout
+
+
 def read(path: Path) -> bytes:
     """Read one of git's optional files, without its byte order mark. A missing file is empty.
 
@@ -188,29 +199,31 @@ def tracked_paths(repository: Repository, settings: dict[str, str]) -> set[bytes
     hash_bytes = 32 if settings.get("extensions.objectformat") == "sha256" else 20
     index = repository.git_dir / "index"
     try:
-        paths, link = _parse_index(read(index), hash_bytes)
+        entries, link = parse_index(read(index), hash_bytes)
         if any(link[:hash_bytes]):  # a split index: most entries are in a shared file
-            shared, _ = _parse_index(read(index.with_name(f"sharedindex.{link[:hash_bytes].hex()}")), hash_bytes)
+            shared, _ = parse_index(read(index.with_name(f"sharedindex.{link[:hash_bytes].hex()}")), hash_bytes)
             deleted = set(_set_bits(link[hash_bytes:]))
-            paths += [path for number, path in enumerate(shared) if number not in deleted]
+            entries += [entry for number, entry in enumerate(shared) if number not in deleted]
     except (ValueError, IndexError, struct.error) as error:
         why = "it is damaged or has an unknown format"
         raise UsageError(f"cannot read the git index {index}", why=why, hint="check it with `git status`") from error
-    return set(paths)
+    return {entry.path for entry in entries}
 
 
-def _parse_index(data: bytes, hash_bytes: int) -> tuple[list[bytes], bytes]:
-    """Return the paths of an index file and the content of its `link` extension."""
+def parse_index(data: bytes, hash_bytes: int) -> tuple[list[IndexEntry], bytes]:
+    """Return the entries of an index file and the content of its `link` extension."""
     if not data:
         return [], b""
     magic, version, count = struct.unpack_from(">4sII", data)
     if magic != b"DIRC" or version not in (2, 3, 4):
         raise ValueError(version)
-    paths: list[bytes] = []
+    entries: list[IndexEntry] = []
     position, path = 12, b""
     for _ in range(count):
         start = position
+        seconds, nanoseconds, mode, size, name = struct.unpack_from(f">8xII8xI8xI{hash_bytes}s", data, position)
         position += 40 + hash_bytes
+        is_skipped = bool(data[position] & 0x40 and data[position + 2] & 0x40)
         position += 4 if data[position] & 0x40 else 2  # flags, and extended flags
         kept = b""
         if version == 4:  # a varint gives the number of bytes to drop from the previous path
@@ -221,14 +234,14 @@ def _parse_index(data: bytes, hash_bytes: int) -> tuple[list[bytes], bytes]:
             position, kept = position + 1, path[: len(path) - dropped]
         end = data.index(b"\0", position)
         path = kept + data[position:end]
-        paths.append(path)
+        entries.append(IndexEntry(path, mode, name, size, seconds * 10**9 + nanoseconds, is_skipped))
         position = end + 1 if version == 4 else start + (end - start + 8) // 8 * 8
     while position + 8 <= len(data) - hash_bytes:
         name, size = struct.unpack_from(">4sI", data, position)
         position += 8 + size
         if name == b"link":
-            return paths, data[position - size : position]
-    return paths, b""
+            return entries, data[position - size : position]
+    return entries, b""
 
 
 def _set_bits(bitmap: bytes) -> Iterator[int]:

@@ -1,4 +1,4 @@
-"""The cluster state for app restarts and one-off runs: cron jobs, and release commands, which precede a rollout.
+"""The cluster state for stopping and restarting apps, and for one-off runs: cron jobs and release commands.
 
 A run takes three entries. The leader proposes `PlaceRun`, which is accepted once for a release or a cron slot. The
 chosen node prepares the release and proposes `ClaimRun`, which is accepted for one token; the node starts the command
@@ -15,8 +15,8 @@ from dataclasses import replace
 from enum import Enum
 from types import MappingProxyType
 
-from consensus.ledger.apply_apps import restore_release
-from consensus.ledger.ledger_entries import ForPart, Result
+from consensus.ledger.apply_apps import put_release, restore_release
+from consensus.ledger.ledger_entries import Done, ForPart, PutRelease, Result
 from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused
 from consensus.ledger.records import App, Release
 from mesh.dataclass import dataclass
@@ -134,6 +134,19 @@ class AppRuns:
 NO_RUNS = AppRuns("")
 
 
+@dataclass(frozen=True, slots=True)
+class LastStop:
+    """The last time that a user stopped an app. The app keeps its number of replicas, and runs none while stopped."""
+
+    app: str
+    index: int  # of the entry that stopped it; cron runs placed before it must end
+    started_ms: int | None = None  # when it was started again; earlier cron slots are not run
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.started_ms is None
+
+
 @RUNS.message("runs.place")
 @dataclass(frozen=True, slots=True)
 class PlaceRun:
@@ -183,7 +196,27 @@ class RestartApp:
     app: str
 
 
-@RUNS.message("runs.restore-release")
+@RUNS.message("runs.switch")
+@dataclass(frozen=True, slots=True)
+class SwitchApp:
+    """The Raft entry that stops an app, or starts it again. Its result is "" if the app was in that state already."""
+
+    app: str
+    stop: bool
+
+
+@RUNS.message("runs.replace-release")
+@dataclass(frozen=True, slots=True)
+class ReplaceRelease:
+    """A `PutRelease` that is accepted only while the release from which it inherits its settings is current."""
+
+    release: Release
+    replicas: int
+    current: int
+    current_created_ms: int  # distinguishes it from a removed app's release with the same number
+
+
+@RUNS.message("runs.restore-release", version=2, upgrades={1: lambda fields: [*fields, False]})
 @dataclass(frozen=True, slots=True)
 class RestoreRelease:
     """The Raft entry that restores an app release from a backup, under its old number.
@@ -196,21 +229,23 @@ class RestoreRelease:
     release: Release
     is_released: bool  # its release command had succeeded
     slots: tuple[tuple[str, tuple[int, ...]], ...] = ()  # as in `AppRuns`
+    is_stopped: bool = False
 
 
-@RUNS.message("runs.snapshot")
+@RUNS.message("runs.snapshot", version=2, upgrades={1: lambda fields: [*fields, []]})
 @dataclass(frozen=True, slots=True)
 class RunsSnapshot:
     placed: int
     apps: tuple[AppRuns, ...]  # by name
+    stops: tuple[LastStop, ...] = ()  # by name
 
 
-RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | RestoreRelease
+RunChange = PlaceRun | ClaimRun | EndRun | RestartApp | SwitchApp | ReplaceRelease | RestoreRelease
 
 
 def for_runs(change: RunChange) -> ForPart:
     """Wrap a change about cron jobs, release commands or app restarts in an entry for the cluster state's Raft log."""
-    return ForPart(PART, RUNS.encode(change))
+    return ForPart(PART, RUNS.encode_oldest(change))
 
 
 def run_change(entry: object) -> RunChange | None:
@@ -235,11 +270,20 @@ class Runs:
         self._placed = 0
         self._apps: dict[str, AppRuns] = {}
         self.apps: Mapping[str, AppRuns] = MappingProxyType(self._apps)
+        self._stops: dict[str, LastStop] = {}
+        self.stops: Mapping[str, LastStop] = MappingProxyType(self._stops)
         self.on_event: Callable[[Context, str, str], None] = lambda context, kind, text: None
         """Called with the kind and text of each event for the user."""
 
     def of(self, app: str) -> AppRuns:
         return self._apps.get(app) or AppRuns(app)
+
+    def is_stopped(self, app: str) -> bool:
+        return app in self._stops and self._stops[app].is_stopped
+
+    def precedes_stop(self, run: RunRecord) -> bool:
+        """Return whether the app was stopped after this cron run was placed. A release command always finishes."""
+        return bool(run.job) and run.app in self._stops and run.index < self._stops[run.app].index
 
     def find(self, app: str, number: int) -> RunRecord | None:
         return next((run for run in self.of(app).runs if run.number == number), None)
@@ -262,6 +306,10 @@ class Runs:
                 self._apps[app] = replace(self.of(app), restart_index=context.index)
                 self.on_event(context, "app.restarted", f"restarting the replicas of {app}")
                 return done(str(context.index))
+            case SwitchApp():
+                return self._switch(change, context)
+            case ReplaceRelease():
+                return self._replace_release(change, context)
             case RestoreRelease():
                 return self._restore_release(change, context)
         return refused("unreadable", f"a {type(change).__name__} is not an entry")
@@ -271,6 +319,7 @@ class Runs:
 
         An app recreated under the same name must not overlap or repeat those.
         """
+        self._stops.pop(app, None)
         known = self._apps.get(app)
         if known is None:
             return
@@ -282,6 +331,30 @@ class Runs:
         for each in removed[:-REMOVED_APPS_KEPT]:
             del self._apps[each.app]
 
+    def _switch(self, entry: SwitchApp, context: Context) -> Result:
+        name = entry.app
+        if name not in self._facts().apps:
+            return missing(f"no app {name}")
+        if entry.stop == self.is_stopped(name):
+            return done()
+        if entry.stop:
+            self._stops[name] = LastStop(name, context.index)
+            self.on_event(context, "app.stopped", f"stopped {name}")
+        else:
+            self._stops[name] = replace(self._stops[name], started_ms=context.time_ms)
+            self.on_event(context, "app.started", f"started {name}")
+        return done(str(context.index))
+
+    def _replace_release(self, entry: ReplaceRelease, context: Context) -> Result:
+        facts, name = self._facts(), entry.release.app
+        current = facts.releases[name, facts.apps[name].current] if name in facts.apps else None
+        if current is None or (current.number, current.created_ms) != (entry.current, entry.current_created_ms):
+            return conflict(f"{name} was changed meanwhile", f"release {entry.current} is no longer current")
+        result = put_release(facts, PutRelease(entry.release, entry.replicas), context)
+        if isinstance(result, Done):
+            self.on_event(context, "app.deployed", f"{name} release {entry.release.number}")
+        return result
+
     def _restore_release(self, entry: RestoreRelease, context: Context) -> Result:
         name, number = entry.app.name, entry.release.number
         is_new = name not in self._facts().apps
@@ -291,6 +364,8 @@ class Runs:
         if is_new:
             slots = {job: used[-SLOTS_KEPT:] for job, used in (*entry.slots, *known.slots) if used}
             known = replace(known, slots=tuple(slots.items())[-JOBS_KEPT:])
+            if entry.is_stopped:
+                self._stops[name] = LastStop(name, context.index)
             self.on_event(context, "app.restored", f"restored {name} with release {number} from a backup")
         released = (*known.released, number) if entry.is_released else known.released
         self._store(replace(known, attempted=max(known.attempted, number), released=released))
@@ -324,6 +399,8 @@ class Runs:
         release = facts.releases.get((entry.app, entry.release))
         if release is None or release.created_ms != entry.release_created_ms:
             return f"release {entry.release} was removed"
+        if self.is_stopped(entry.app):
+            return "the app is stopped"
         if entry.job and known.is_used(entry.job, entry.slot_ms):
             return f"this slot of {entry.job} was already used"
         late_ms = context.time_ms - entry.slot_ms
@@ -346,6 +423,8 @@ class Runs:
             return conflict(what, "it is not placed on this node")
         if run.orphaned:
             return conflict(what, "the app was removed")
+        if self.precedes_stop(run) and run.state is RunState.PENDING:
+            return conflict(what, "the app was stopped")
         if run.node in facts.outs:
             return conflict(what, "its node is marked out")
         if run.state is RunState.RUNNING and run.token == entry.token:
@@ -397,7 +476,8 @@ class Runs:
 
     def snapshot(self, at: int = 0) -> bytes:
         apps = tuple(known for _, known in sorted(self._apps.items()))
-        return RUNS.encode(RunsSnapshot(self._placed, apps)) if self._placed or apps else b""
+        stops = tuple(stop for _, stop in sorted(self._stops.items()))
+        return RUNS.encode_oldest(RunsSnapshot(self._placed, apps, stops)) if self._placed or apps or stops else b""
 
     def check(self, payload: bytes) -> None:
         _read(payload)
@@ -407,6 +487,8 @@ class Runs:
         self._placed = snapshot.placed
         self._apps.clear()
         self._apps.update({known.app: known for known in snapshot.apps})
+        self._stops.clear()
+        self._stops.update({stop.app: stop for stop in snapshot.stops})
 
 
 def _trimmed(runs: Iterable[RunRecord]) -> tuple[RunRecord, ...]:

@@ -26,12 +26,10 @@ from daemon.edge.sleep.documents import sleep_document
 from daemon.monitoring.replicas import replica_document
 from mesh.errors import FreecloudError, MissingError, rebuild
 from mesh.transports.address import is_url, public_url_of
-from scheduler.manifest.manifest import AppKind, decode_manifest
+from scheduler.manifest.manifest import DETECTED, AppKind, decode_manifest
 from scheduler.untrusted_output import printable_error
 
 _RULES = re.compile(r"^# detection rules ([0-9]{1,4})$", re.MULTILINE)
-_PROJECT = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
-"""The comment that `freecloud deploy` adds to a detected manifest."""
 
 
 def by_name(services: Services, error: FreecloudError) -> FreecloudError:
@@ -113,21 +111,26 @@ def app_summary(services: Services, name: str) -> AppSummary:
         debts.append(text)
     placed = _placed(services, name)
     manifest = decode_manifest(state.releases[name, app.current].manifest)
-    return {
+    is_stopped = state.runs.is_stopped(name)
+    summary: AppSummary = {
         "name": name,
         "state": app.state.value,
         "reason": app.reason,
         "release": app.current,
-        "replicas": app.replicas,
+        "replicas": 0 if is_stopped else app.replicas,
+        "stopped": is_stopped,
         "healthy": sum(replica["health"] == "healthy" for replica in placed),
         "asleep": sum(replica["asleep"] for replica in placed),
-        "idle": manifest.scales_to_zero and app.replicas == 0 and app.state is ReleaseState.STABLE,
+        "idle": manifest.scales_to_zero and app.replicas == 0 and app.state is ReleaseState.STABLE and not is_stopped,
         "autoscale": autoscale_settings(manifest.autoscale) if manifest.autoscale else None,
         "urls": app_urls(services, name),
         "holders": holders,
         "debts": debts,
         "warnings": debts,
     }
+    if is_stopped:
+        summary["replicas_at_start"] = app.replicas
+    return summary
 
 
 def app_document(services: Services, name: str) -> App:
@@ -144,7 +147,7 @@ def app_document(services: Services, name: str) -> App:
     summary = app_summary(services, name)
     app = services.ledger.state.apps[name]
     current = services.ledger.state.releases[name, app.current]
-    project = _PROJECT.search(current.manifest_text)
+    project = DETECTED.search(current.manifest_text)
     manifest = decode_manifest(current.manifest)
     return {
         **summary,  # type: ignore[typeddict-item]  # `autoscaler` needs the leader, so the route adds it
@@ -160,6 +163,8 @@ def app_document(services: Services, name: str) -> App:
         "sites": site_documents(services.ledger.state, name),
         "project": project[1] if project else None,
         "detection": detection_rules(current.manifest_text),
+        "commit": manifest.origin.commit or None,
+        "dirty": manifest.origin.is_dirty,
     }
 
 
@@ -167,7 +172,7 @@ def detection_rules(manifest_text: str) -> int | None:
     """Return the version of the rules by which a manifest was detected; None if it was not."""
     if found := _RULES.search(manifest_text):
         return int(found[1])
-    return 1 if _PROJECT.search(manifest_text) else None
+    return 1 if DETECTED.search(manifest_text) else None
 
 
 def _placed(services: Services, name: str) -> list[Replica]:

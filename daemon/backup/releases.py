@@ -19,7 +19,7 @@ from daemon.web.validation import check, schema
 from mesh.errors import UpgradeNeeded
 from mesh.names import NodeId
 from scheduler.manifest.app_secrets import PENDING_LEVEL, is_batch
-from scheduler.manifest.manifest import Manifest, decode_manifest, fit_to_level
+from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manifest, fit_to_level, require_settings_level
 from scheduler.service import COPIES, PUSH_S
 
 DATABASE_S = 60.0
@@ -42,13 +42,14 @@ _RELEASE = {
 
 async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> list[str]:
     saved, kept = fields["app"], fields["release"]
-    check(saved, schema(tuple(_APP), **_APP))
+    check(saved, schema(tuple(_APP), **_APP, is_stopped="boolean"))
     check(kept, schema(tuple(_RELEASE), **_RELEASE))
     for each in saved["cron_slots"]:
         check(each, schema(("job", "used_ms"), job="string", used_ms="integer[]"))
     name, number, encoded = saved["name"], kept["number"], base64.b64decode(kept["manifest"], validate=True)
     manifest, state = decode_manifest(encoded), ReleaseState(saved["state"])
-    _check_level(context.core.ledger.state, manifest)
+    is_stopped = bool(saved.get("is_stopped"))
+    encoded = _fitted(context.core.ledger.state, manifest, is_stopped) or encoded
     app = App(name, saved["current"], saved["previous_stable"], saved["replicas"], state, saved["reason"], 0, 1)
     warnings = _missing_labels(context.core.ledger.state, manifest) if number == app.current else []
     if not context.bundles.has(kept["bundle"]):
@@ -64,15 +65,19 @@ async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> li
     holders = await _copy_source(context, kept["bundle"])
     release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
-    await commit(context.core, for_runs(RestoreRelease(app, release, kept["is_released"], slots)))
+    await commit(context.core, for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped)))
     return warnings
 
 
-def _check_level(state: LedgerState, manifest: Manifest) -> None:
-    """Refuse a release that an older node of this mesh could not run."""
-    fit_to_level(manifest, state.mesh.feature_level if state.mesh else 0)
+def _fitted(state: LedgerState, manifest: Manifest, is_stopped: bool) -> bytes | None:
+    """Refuse a release that an older node of this mesh could not run. Encode it anew if its origin must be dropped."""
+    level = state.mesh.feature_level if state.mesh else 0
+    fitted = fit_to_level(manifest, level)
+    if is_stopped or manifest.stored:
+        require_settings_level("apps stop" if is_stopped else "apps set", level)
     for name in manifest.secrets:
         check_secret_level(state, name)
+    return None if fitted.origin == manifest.origin else encode_manifest(fitted)
 
 
 def check_secret_level(state: LedgerState, name: str) -> None:

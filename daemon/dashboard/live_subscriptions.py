@@ -109,7 +109,11 @@ class Subscriptions:
         services = self._services
         if state := STATE_TOPICS.get(topic):
             request = state.request(_checked(params, state.required, state.optional))
-            read = partial(state.operation.handler, self._make_call(self._principal, request))
+
+            def read() -> Awaitable[Any]:
+                """Use the token of this moment: the socket may continue under one that may see less."""
+                return state.operation.handler(self._make_call(self._principal, request))
+
             return partial(follow_state, read, state.gauges, services.pulse)
         if topic == "events":
             _checked(params, (), ())

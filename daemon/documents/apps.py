@@ -8,7 +8,7 @@ from daemon.documents.ingress import ReplicaScore
 
 AppState = Literal["rolling", "stable", "failed"]
 Health = Literal["assigned", "starting", "healthy", "unhealthy", "backing-off", "stopping", "failed", "unreachable"]
-Outcome = Literal["healthy", "rolled-back", "failed", "unknown"]
+Outcome = Literal["healthy", "rolled-back", "failed", "unknown", "stopped"]
 RunState = Literal["pending", "running", "succeeded", "failed", "skipped"]
 
 
@@ -56,7 +56,9 @@ class AppSummary(TypedDict):
     state: AppState  # State of the current release
     reason: str  # Why the release failed or was rolled back; otherwise empty
     release: int  # Number of the current release
-    replicas: int  # Desired number of replicas
+    replicas: int  # Desired number of replicas; 0 while the app is stopped
+    stopped: NotRequired[bool]  # Whether `apps stop` has stopped it; absent on an older node
+    replicas_at_start: NotRequired[int]  # Number of replicas that `apps start` brings back; absent unless it is stopped
     healthy: int  # Number of healthy replicas
     asleep: int  # Number of replicas on nodes that are asleep; a request wakes them
     idle: NotRequired[bool]  # Whether it has scaled to zero; a request starts it. Absent on an older node
@@ -145,6 +147,42 @@ class Release(TypedDict):
     created_at: str  # Time of the deploy (ISO 8601, UTC)
 
 
+class Setting(TypedDict):
+    """One setting of a release."""
+
+    key: str  # Key in app.yaml, such as resources.memory or env.MODE
+    value: str | None  # As `apps set` takes it; null for a variable unless the caller has the scope deploy
+    origin: Literal["default", "manifest", "detected", "stored"]  # stored: from `apps set` or the dashboard
+
+
+class SettingChange(TypedDict):
+    """A setting that differs between two releases."""
+
+    key: str  # Key in app.yaml, such as resources.memory or env.MODE
+    action: Literal["added", "changed", "removed"]  # What happens to the setting
+    old: str | None  # Null if it is added, and for a variable unless the caller has the scope deploy
+    new: str | None  # Null if it is removed, and for a variable unless the caller has the scope deploy
+    text: str  # The change in one line
+
+
+class ReleaseDetails(Release):
+    """A release with its origin and its changes."""
+
+    current: bool  # Whether it is the app's current release
+    made_by: Literal["deploy", "set"]  # set: by `apps set` or `apps unset`, from the stored source
+    commit: str | None  # Git commit of the source; null if unknown
+    dirty: bool | None  # Whether the source differed from that commit; null if unknown
+    replaces: int | None  # Release that was current before it; null for the first
+    source_changed: bool | None  # Whether its source differs from that release's; null without such a stored release
+    changes: list[SettingChange] | None  # Differences from that release; null without such a stored release
+
+
+class Releases(TypedDict):
+    """The stored releases of an app."""
+
+    releases: list[ReleaseDetails]  # Newest first
+
+
 class Run(TypedDict):
     """One run of a release command or a cron job."""
 
@@ -175,7 +213,7 @@ class CronJob(TypedDict):
     schedule: str  # Five fields, in UTC
     command: str  # Shell command
     timeout_s: float  # Seconds after which a run is stopped
-    next_at: str | None  # Time of the next run (ISO 8601, UTC); null if the schedule names none
+    next_at: str | None  # Time of the next run (ISO 8601, UTC); null if there is none, or the app is stopped
 
 
 class App(AppSummary):
@@ -194,6 +232,9 @@ class App(AppSummary):
     bucket: NotRequired[str | None]  # Bucket that it has an access key for; null if none, absent on an older node
     sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
+    settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
+    commit: NotRequired[str | None]  # Git commit of the current release; null if unknown, absent on an older node
+    dirty: NotRequired[bool | None]  # Whether its source differed from that commit; null if unknown
 
 
 class PublishedApp(TypedDict):
@@ -218,6 +259,7 @@ class CheckedManifest(TypedDict):
     name: str  # App name
     source: str  # Source directory or archive, as written in the manifest
     replicas: int  # Desired number of replicas
+    stores_settings: NotRequired[bool]  # Whether a deploy takes `commit`, `dirty` and `unedited_manifest`
 
 
 class Step(TypedDict):
@@ -232,6 +274,7 @@ class Plan(TypedDict):
 
     steps: list[Step]  # Steps in order
     reasons: list[str]  # Reasons for the plan, one sentence each
+    changes: NotRequired[list[SettingChange]]  # Settings that change, which are also steps; absent on an older node
 
 
 class Bundle(TypedDict):
@@ -254,6 +297,7 @@ class DeployLine(TypedDict):
     log: list[str]  # Last log lines of a release that did not become healthy
     log_at: list[str]  # Time of each line in `log` (ISO 8601, UTC)
     output: list[str]  # New output of the build or the release command
+    changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
 
 
 class Scaled(TypedDict):
@@ -261,6 +305,16 @@ class Scaled(TypedDict):
 
     name: str  # App name
     replicas: int  # New desired number of replicas
+    stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
+
+
+class AppStopped(TypedDict):
+    """The result of stopping an app."""
+
+    name: str  # App name
+    changed: bool  # False if it was stopped already
+    replicas_at_start: int  # Number of replicas that `apps start` brings back
+    stopping: int  # Number of replicas that have not exited yet
 
 
 class RolledBack(TypedDict):
@@ -268,6 +322,8 @@ class RolledBack(TypedDict):
 
     name: str  # App name
     release: int  # Release that the app rolls back to
+    changes: NotRequired[list[SettingChange]]  # Settings that change; absent on an older node
+    stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
 
 
 class RestartLine(TypedDict):

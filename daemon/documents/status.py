@@ -124,6 +124,7 @@ class AppCounts(TypedDict):
     replicas: int  # Desired number of replicas
     healthy: int  # Number of healthy replicas
     asleep: int  # Number of replicas on nodes that are asleep
+    stopped: NotRequired[int]  # Number of apps that `apps stop` has stopped; absent if there is none
 
 
 class DatabaseUse(TypedDict):

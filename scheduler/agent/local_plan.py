@@ -96,7 +96,9 @@ def stop_reason(state: LedgerState, run: RunRecord) -> str:
     latest = state.runs.find(run.app, run.number)
     if latest is None or latest.index != run.index or not latest.is_active:
         return "was cancelled by the leader"
-    return "was stopped, because the app was removed" if latest.orphaned else ""
+    if latest.orphaned:
+        return "was stopped, because the app was removed"
+    return "was stopped with the app" if state.runs.precedes_stop(latest) else ""
 
 
 def may_renew(state: LedgerState, run: RunRecord) -> bool:

@@ -40,7 +40,7 @@ class Autoscaler:
         entries = []
         for name, app in sorted(view.apps.items()):
             manifest = view.manifest_of(name, app.current)
-            if manifest is None or manifest.autoscale is None:
+            if manifest is None or manifest.autoscale is None or view.is_stopped(name):
                 continue
             scaler = self._apps[name] = before.get(name) or AppScaler()
             facts = facts_of(view, app, manifest, assignments.get(name, ()), next(reversed(changes(name)), None))

@@ -6,6 +6,7 @@ format, so a release that an older version deployed keeps its meaning after an u
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import field, replace
 from enum import Enum
@@ -36,6 +37,12 @@ STOP_LEVEL = 22
 
 PACKAGES_LEVEL = 23
 """The feature level that adds `packages`, `versions`, uv, `generated_secrets`, `sticky` and `http`."""
+
+SETTINGS_LEVEL = 23
+"""The feature level that adds stored settings, a release's origin, and stopped apps."""
+
+DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
+"""The comment that `freecloud deploy` adds to a detected manifest."""
 
 LANGUAGES = ("python", "nodejs", "go")
 """The keys of `versions`, which are also the names of these runtimes at conda-forge."""
@@ -156,6 +163,17 @@ class Http:
 
 
 @dataclass(frozen=True, slots=True)
+class Origin:
+    """Where a release came from, for its history."""
+
+    commit: str = ""  # of the git repository that held the source
+    is_dirty: bool | None = None  # the source differed from that commit; None if unknown
+    is_change: bool = False  # made by `apps set` or `apps unset`, from the source of the release that it replaces
+    replaces: int = 0  # the release that was current
+    replicas_before: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class CronJob:
     name: str
     schedule: str  # five fields, UTC
@@ -204,7 +222,7 @@ def add_packages(fields: list[Any]) -> list[Any]:
 
 
 def _add_level_23(fields: list[Any]) -> list[Any]:
-    return [*add_packages(fields), [False, 0.0, 0], []]
+    return [*add_packages(fields), [False, 0.0, 0], [], [], ["", None, False, 0, None]]
 
 
 @MANIFEST.message(
@@ -246,6 +264,8 @@ class Manifest:
     packages: Packages = Packages()
     http: Http = Http()
     generated_secrets: tuple[str, ...] = ()  # the app's own secrets that a deploy fills with random values
+    stored: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)  # see `scheduler.manifest.drafts`
+    origin: Origin = field(default=Origin(), compare=False)
 
     @property
     def has_build(self) -> bool:
@@ -304,6 +324,12 @@ def show_size(size_bytes: float) -> str:
     return f"{size_bytes:g} bytes"
 
 
+def show_duration(seconds: float) -> str:
+    if seconds >= 3600 and seconds % 3600 == 0:
+        return f"{seconds / 3600:g}h"
+    return f"{seconds * 1000:g}ms" if 0 < seconds < 1 else f"{seconds:g}s"
+
+
 def encode_manifest(manifest: Manifest) -> bytes:
     """Encode a manifest for a release, in the oldest format that can hold it."""
     return MANIFEST.encode_oldest(manifest)
@@ -328,6 +354,8 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     _require_level({"bucket": manifest.bucket}, level, S3_LEVEL)
     _require_level({"autoscale": manifest.autoscale}, level, AUTOSCALE_LEVEL)
     _require_level({"public: true": manifest.public, "untrusted: hosted": manifest.hosted}, level, UNTRUSTED_APPS_LEVEL)
+    if level < SETTINGS_LEVEL:
+        manifest = replace(manifest, stored=(), origin=Origin())
     if level >= APPS_LEVEL:
         return manifest
     used = {
@@ -342,6 +370,11 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     }
     _require_level(used, level, APPS_LEVEL)
     return replace(manifest, replicas_set=False, deadline_set=False)
+
+
+def require_settings_level(command: str, level: int) -> None:
+    """Raise UpgradeNeeded unless every node knows stored settings and stopped apps."""
+    _require_level({command: True}, level, SETTINGS_LEVEL)
 
 
 def _require_level(used: Mapping[str, object], level: int, needed: int) -> None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Collection
 
 from mesh.sizes import parse_size
-from scheduler.manifest.manifest import show_size
+from scheduler.manifest.manifest import show_duration, show_size
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, describe, mistake
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)")
@@ -154,12 +154,6 @@ def pairs_of(node: Node, path: str, count_max: int) -> tuple[tuple[Scalar, Node]
     if len(node.entries) > count_max:
         raise mistake(node.entries[count_max][0], f"{path} has more than {count_max} keys")
     return node.entries
-
-
-def show_duration(seconds: float) -> str:
-    if seconds >= 3600 and seconds % 3600 == 0:
-        return f"{seconds / 3600:g}h"
-    return f"{seconds * 1000:g}ms" if 0 < seconds < 1 else f"{seconds:g}s"
 
 
 def _seconds(node: Node, path: str, text: str) -> float:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, GRACE_S_MAX, STATIC, Stop
-from scheduler.manifest.manifest_fields import Section, show_duration
+from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, GRACE_S_MAX, STATIC, Stop, show_duration
+from scheduler.manifest.manifest_fields import Section
 from scheduler.manifest.yaml_nodes import Mapping, describe, mistake
 
 SIGNALS = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH")

@@ -28,4 +28,5 @@ def look(
         hosted=frozenset(state.hosted),
         mesh_level=state.mesh.feature_level if state.mesh else 0,
         sleepers=state.sleep.nodes,
+        stops=dict(state.runs.stops),
     )

@@ -20,7 +20,7 @@ from scheduler.manifest.manifest import Manifest, decode_manifest, encode_manife
 from scheduler.planning.eviction import eviction_reason
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.reconcile import reconcile
-from scheduler.planning.scaling import replicas_after, scale_notice
+from scheduler.planning.scaling import replicas_after, scale_notice, stopped_notice
 
 ROUNDS_MAX = 200
 """A round moves as many replicas as the manifest allows at once, so this is enough for some hundred replicas."""
@@ -77,6 +77,8 @@ def forecast_deploy(view: ClusterView, manifest: Manifest) -> Forecast:
     notice = scale_notice(old, manifest, before)
     scale = [Step("~", notice)] if notice else []
     jobs = [Step("~", f"cron job {job.name} runs at `{job.schedule}` (UTC): {job.command}") for job in manifest.cron]
+    if view.is_stopped(name):
+        return Forecast((first, *scale, Step("~", stopped_notice(name))), ())
     return Forecast((first, *scale, *told.steps, *jobs), told.reasons)
 
 

@@ -12,7 +12,7 @@ from enum import Enum
 from math import inf
 
 from consensus.ledger.ledger_entries import Entry
-from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, RunRecord
+from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
 from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
 from gossip.members import MemberState
@@ -129,6 +129,10 @@ class ClusterView:
     hosted: frozenset[NodeId] = frozenset()
     mesh_level: int = UNTRUSTED_APPS_LEVEL
     sleepers: Mapping[NodeId, SleepRecord] = field(default_factory=dict)  # the nodes that sleep while they are idle
+    stops: Mapping[str, LastStop] = field(default_factory=dict)  # by app
+
+    def is_stopped(self, app: str) -> bool:
+        return app in self.stops and self.stops[app].is_stopped
 
     def is_asleep(self, node_id: NodeId) -> bool:
         """Return whether a node is asleep or waking. It takes replicas all the same, which wakes it."""

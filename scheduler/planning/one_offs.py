@@ -125,6 +125,8 @@ class RunPlanner:
         for run in self._view.active_runs():
             self._watch(run)
         for name, app in sorted(self._view.apps.items()):
+            if self._view.is_stopped(name):
+                continue
             manifest = self._manifests.get((name, app.current))
             if manifest is not None and app.state is ReleaseState.ROLLING and is_held(self._view, app, manifest):
                 self._plan_release(app, manifest)
@@ -193,7 +195,9 @@ class RunPlanner:
         if following is not None:
             self._check_in((following - now_ms) / 1000)
         self._record_missed(app, job)
-        if due is None or runs.is_used(job.name, due) or due < self._added_ms(app, job) < now_ms + CLOCK_ERROR_MS:
+        if due is None or runs.is_used(job.name, due):
+            return
+        if any(due < at < now_ms + CLOCK_ERROR_MS for at in (self._added_ms(app, job), self._started_ms(app))):
             return
         entry = replace(self._entry(app, release, NodeId("")), job=job.name, slot_ms=due)
         give_up_ms = min(due + LATE_MS, following or inf) - GIVE_UP_MS
@@ -211,11 +215,16 @@ class RunPlanner:
         """Record one skipped run for all slots that passed unseen, as they do while the mesh has no leader."""
         now_ms, release = self._view.wall_ms, serving_release(app)
         used = dict(self._view.runs_of(app.name).slots).get(job.name, ())
-        times = (*used, self._view.releases[app.name, release].created_ms)
+        times = (*used, self._view.releases[app.name, release].created_ms, self._started_ms(app))
         since_ms = max((at for at in times if at < now_ms + CLOCK_ERROR_MS), default=now_ms)
         if (last_ms := _last_expired_slot(job.schedule, now_ms // 60_000)) > since_ms:
             entry = replace(self._entry(app, release, NodeId("")), job=job.name, slot_ms=last_ms)
             self._entries.append(for_runs(replace(entry, detail=_describe_missed(job.schedule, since_ms, last_ms))))
+
+    def _started_ms(self, app: App) -> int:
+        """Return when the app was last started after a stop, or 0. Slots before that time are not run or missed."""
+        stop = self._view.stops.get(app.name)
+        return 0 if stop is None else stop.started_ms or 0
 
     def _added_ms(self, app: App, job: CronJob) -> int:
         """Return when the job was deployed with this schedule. Slots before that time are not run."""

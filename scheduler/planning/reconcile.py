@@ -77,6 +77,10 @@ def reconcile(view: ClusterView) -> Plan:
             continue
         if evictor.evicted and any(each in evictor.evicted for each in assignments):
             continue  # the next plan sees the app without them
+        if view.is_stopped(name):
+            for assignment in assignments:
+                draft.unassign(assignment, "the app was stopped")
+            continue
         if not is_held(view, app, manifest):
             _AppPlan(draft, app, manifest, assignments).make()
             continue

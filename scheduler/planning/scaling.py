@@ -35,7 +35,8 @@ def scale_notice(app: App | None, manifest: Manifest, before: Manifest | None = 
     replicas = replicas_after(app, manifest, before)
     counted = f"{replicas} replica{'s' * (replicas != 1)}"
     if before is not None and before.autoscale is not None and manifest.autoscale is None:
-        return f"autoscaling is off, because app.yaml has no `autoscale`; the app will run {counted}"
+        cause = "`autoscale` was unset" if manifest.origin.is_change else "app.yaml has no `autoscale`"
+        return f"autoscaling is off, because {cause}; the app will run {counted}"
     if replicas != app.replicas:
         when = " once the release command succeeds" if manifest.release_command else ""
         return f"scaling from {app.replicas} to {counted}{when}, because {_cause(manifest, app.replicas)}"
@@ -44,7 +45,13 @@ def scale_notice(app: App | None, manifest: Manifest, before: Manifest | None = 
     return ""
 
 
+def stopped_notice(app: str) -> str:
+    return f"the app is stopped, so the release waits for `freecloud apps start {app}`"
+
+
 def _cause(manifest: Manifest, replicas: int) -> str:
+    if manifest.origin.is_change and manifest.replicas_set:
+        return "`replicas` was set"
     if manifest.autoscale is None:
         return "app.yaml sets `replicas`" if manifest.replicas_set else "the app is exclusive"
     if replicas > manifest.autoscale.max:

@@ -98,7 +98,7 @@ def _progress(before: LeaderObservations, view: ClusterView) -> Mapping[str, Pro
     healthy, preparing = _healthy_of_current(view), _preparing(view)
     found = {}
     for name, app in view.apps.items():
-        if app.state is not ReleaseState.ROLLING:
+        if app.state is not ReleaseState.ROLLING or view.is_stopped(name):
             continue
         last = before.progress.get(name)
         count = healthy.get(name, 0)
@@ -165,7 +165,7 @@ def _is_retried(view: ClusterView, app: str, trouble: ReleaseFailure) -> bool:
 
 def _pauses(before: LeaderObservations, view: ClusterView) -> Mapping[str, Pause]:
     """Keep an evicted app from taking room, and building again, each time that some is free for a moment."""
-    failed = (app for app in view.apps.values() if has_only_failed(app))
+    failed = (app for app in view.apps.values() if has_only_failed(app) and not view.is_stopped(app.name))
     requests = {app.name: (app.current, app.replicas, view.runs_of(app.name).restart_index) for app in failed}
     found = {
         app: each for app, each in before.pauses.items() if each.until > view.now and each.request == requests.get(app)

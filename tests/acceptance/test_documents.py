@@ -166,6 +166,11 @@ COMMANDS = (
     "apps logs web",
     "apps runs web",
     "apps restart web",
+    "apps set web env.MODE=live",
+    "apps unset web env.MODE",
+    "apps releases web",
+    "apps stop web",
+    "apps start web",
     "domains add web.example.com --app web",
     "domains retry web.example.com",
     "domains list",
@@ -512,6 +517,11 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     for manifest in (MANIFEST, WITH_RUNS):
         assert ask("POST", "/v1/apps", {"manifest": manifest, "bundle": bundle})["outcome"] == "healthy"
     ask("POST", "/v1/apps/web/restart")
+    ask("POST", "/v1/apps/web/stop")
+    assert ask("POST", "/v1/apps/web/settings", {"set": {"env.MODE": "live"}})["outcome"] == "stopped"
+    ask("GET", "/v1/apps/web")
+    assert ask("POST", "/v1/apps/web/start")["outcome"] == "healthy"
+    assert ask("GET", "/v1/apps/web/releases")["releases"][0]["changes"]
     assert ask("GET", "/v1/apps/web/runs")["runs"]
     ask("POST", "/v1/domains", {"name": "web.example.com", "app": "web"})
     ask("POST", "/v1/domains/web.example.com/retry")

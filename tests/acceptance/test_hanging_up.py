@@ -64,6 +64,8 @@ def lasting(bundle: str) -> list[Call]:
         Call("GET", "/v1/backup/state?section=apps", until='"kind"', is_local=True),
         Call("POST", "/v1/apps/listener/exec", command, until="begun"),
         Call("POST", "/v1/apps/listener/restart", until="restart"),
+        Call("POST", "/v1/apps/listener/start", until="not stopped"),
+        Call("POST", "/v1/apps/listener/settings", '{"set": {"env.MODE": "live"}}', until="the source"),
         Call("POST", "/v1/apps", deploy, until="the source"),
         Call("POST", "/v1/apps", deploy, until="created release"),
         Call("POST", "/v1/bundles", "the beginning", missing=1000),

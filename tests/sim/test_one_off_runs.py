@@ -9,7 +9,7 @@ import pytest
 
 from consensus.ledger import apply_apps
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp
-from consensus.ledger.ledger_runs import AppRuns, RestartApp, RestoreRelease, Runs, RunState, for_runs
+from consensus.ledger.ledger_runs import AppRuns, RestartApp, RestoreRelease, Runs, RunState, SwitchApp, for_runs
 from consensus.ledger.records import App, Release, ReleaseState
 from scheduler.manifest.manifest import CronJob, Manifest, Resources, encode_manifest
 from scheduler.planning import reconcile
@@ -135,6 +135,29 @@ def test_a_restored_app_runs_without_its_release_command(seed: int, monkeypatch:
     state = story.cluster.final_state()
     assert [number for app, number in state.releases if app == APP] == [7] and not story.commands.all
     assert [each.release for each in state.assignments.values() if each.app == APP] == [7, 7]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(sized(1, full=20)))
+def test_a_stopped_app_runs_nothing_under_faults_and_returns_with_its_replicas(seed: int) -> None:
+    story = Story(4 * seed + seed % 3)
+    agenda, director = story.world.agenda, Director(story.world)
+    story.cluster.bootstrap(BOOTSTRAP_S)
+    assert story.settles()
+    story._propose(for_runs(SwitchApp(APP, stop=True)))
+    agenda.run_until(agenda.now + 5.0)
+    commands = len(story.commands.all)
+    director.begin()
+    story._deploy("0.5 ok")
+    agenda.run_until(agenda.now + 70.0)
+    director.stop()
+    story.world.calm(frozenset(story.world.hosts))
+    agenda.run_until(agenda.now + 10.0)
+    assert not [each for each in story.cluster.final_state().assignments.values() if each.app == APP]
+    assert len(story.commands.all) == commands
+    story._propose(for_runs(SwitchApp(APP, stop=False)))
+    assert story.settles()
+    assert len([each for each in story.cluster.final_state().assignments.values() if each.app == APP]) == 2
 
 
 def _forget_slots(monkeypatch: pytest.MonkeyPatch) -> None:

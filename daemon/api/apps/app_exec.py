@@ -47,6 +47,9 @@ def choose_replica(services: Services, name: str, wanted: dict[str, Any]) -> Ass
     app = app_document(services, name)
     if not wanted["command"] or any("\0" in word for word in wanted["command"]):
         raise UsageError("invalid command", why="it must not be empty or contain a NUL character")
+    if app.get("stopped"):
+        hint = f"run `freecloud apps start {name}`"
+        raise MissingError(f"{name} has no replica to run the command in", why="it is stopped", hint=hint)
     if app.get("idle"):
         raise MissingError(
             f"{name} has no replica to run the command in",

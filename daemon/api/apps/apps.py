@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from daemon.api.apps.app_logs import last_words
+from daemon.api.apps.deploys import check_draft
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.restarts import follow_restart
 from daemon.api.apps.run_views import run_documents
@@ -17,13 +18,17 @@ from daemon.documents.apps import (
     AppReasons,
     AppRemoved,
     Apps,
+    AppStopped,
     Bundle,
     CheckedManifest,
+    DeployLine,
     Plan,
+    Releases,
     RestartLine,
     RolledBack,
     Runs,
     Scaled,
+    Step,
 )
 from daemon.secrets.app_secrets import remove_app_secrets
 from daemon.web.answers import LINES, Lines
@@ -32,6 +37,7 @@ from scheduler.manifest.manifest import bucket_secret
 from scheduler.service import parse_manifest
 
 MANIFEST = schema(("manifest",), manifest="string")
+PLAN = schema(("manifest",), manifest="string", unedited_manifest="string")
 SCALE = schema(("replicas",), replicas="integer")
 ROLLBACK = schema((), to="integer")
 
@@ -42,12 +48,22 @@ async def list_apps(call: Call) -> Apps:
 
 
 async def show_app(call: Call) -> AppDocument:
+    from daemon.api.apps.app_settings import setting_documents
+
     app = app_document(call.services, call.path("name"))
+    app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
     if app["autoscale"] is not None:
         from daemon.apps.autoscaling.explanation import read_autoscaler
 
         app["autoscaler"] = await read_autoscaler(call.services, app["name"])
     return app
+
+
+async def list_releases(call: Call) -> Releases:
+    from daemon.api.apps.app_settings import release_documents
+
+    name = app_summary(call.services, call.path("name"))["name"]
+    return {"releases": release_documents(call.services.ledger.state, name, call.principal)}
 
 
 async def list_runs(call: Call) -> Runs:
@@ -76,21 +92,28 @@ async def check_manifest(call: Call) -> CheckedManifest:
     text = (await json_of(call, MANIFEST))["manifest"]
     manifest = parse_manifest(text)
     await check_domains(call.services, manifest, text)
-    return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas}
+    return {"name": manifest.name, "source": manifest.source, "replicas": manifest.replicas, "stores_settings": True}
 
 
 async def plan_app(call: Call) -> Plan:
-    text = (await json_of(call, MANIFEST))["manifest"]
-    manifest, steps = parse_manifest(text), []
-    await check_domains(call.services, manifest, text)
-    if manifest.bucket:
-        from daemon.files.s3.apps import check_bucket, plan_bucket
+    from daemon.api.apps.app_settings import change_documents
 
-        await check_bucket(call.services, call.services.scheduler, call.principal, manifest)
-        steps = await plan_bucket(call.services, call.services.files, manifest)
-    plan = await call.services.scheduler.plan(text, deadline=change_deadline(call.services))
-    steps += [{"sign": step.sign, "text": step.text} for step in plan.steps]
-    return {"steps": steps, "reasons": list(plan.reasons)}
+    wanted, services = await json_of(call, PLAN), call.services
+    deadline = change_deadline(services)
+    barrier = None if services.ledger.leader is None else deadline  # a plan needs no quorum
+    draft = await services.scheduler.draft(wanted["manifest"], wanted.get("unedited_manifest"), deadline=barrier)
+    await check_draft(call, draft)
+    changes = change_documents(services.ledger.state, draft.base, draft.manifest, call.principal)
+    steps: list[Step] = []
+    if draft.manifest.bucket:
+        from daemon.files.s3.apps import plan_bucket
+
+        steps = await plan_bucket(services, services.files, draft.manifest)
+    plan = await services.scheduler.plan(draft.text, deadline=deadline)
+    planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
+    changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
+    steps += [*planned[:1], *changed, *planned[1:]]
+    return {"steps": steps, "reasons": [*draft.notices, *plan.reasons], "changes": changes}
 
 
 async def take_bundle(call: Call) -> Bundle:
@@ -106,15 +129,39 @@ async def scale_app(call: Call) -> Scaled:
     wanted = await json_of(call, SCALE)
     deadline = change_deadline(call.services)
     await call.services.scheduler.scale(call.path("name"), wanted["replicas"], deadline=deadline)
-    return {"name": call.path("name"), "replicas": wanted["replicas"]}
+    scaled: Scaled = {"name": call.path("name"), "replicas": wanted["replicas"]}
+    if call.services.ledger.state.runs.is_stopped(scaled["name"]):
+        scaled["stopped"] = True
+    return scaled
 
 
 async def rollback_app(call: Call) -> RolledBack:
-    wanted = await json_of(call, ROLLBACK)
+    from daemon.api.apps.app_settings import rollback_changes
+
+    wanted, name, state = await json_of(call, ROLLBACK), call.path("name"), call.services.ledger.state
     deadline = change_deadline(call.services)
-    await app_secrets_of(call.services).promote(call.path("name"), deadline=deadline)
-    release = await call.services.scheduler.rollback(call.path("name"), wanted.get("to"), deadline=deadline)
-    return {"name": call.path("name"), "release": release}
+    await app_secrets_of(call.services).promote(name, deadline=deadline)
+    releases, before = dict(state.releases), app_summary(call.services, name)["release"]
+    release = await call.services.scheduler.rollback(name, wanted.get("to"), deadline=deadline)
+    changes = rollback_changes(releases[name, before], releases[name, release], call.principal)
+    answer: RolledBack = {"name": name, "release": release, "changes": changes}
+    if state.runs.is_stopped(name):
+        answer["stopped"] = True
+    return answer
+
+
+async def stop_app(call: Call) -> AppStopped:
+    from daemon.api.apps.stopping import stop
+
+    return await stop(call.services, call.path("name"))
+
+
+async def start_app(call: Call) -> Lines[DeployLine]:
+    from daemon.api.apps.stopping import follow_start
+
+    name = call.path("name")
+    is_changed = await call.services.scheduler.switch(name, stop=False, deadline=change_deadline(call.services))
+    return Lines(lambda emit: follow_start(call, name, is_changed, emit))
 
 
 async def restart_app(call: Call) -> Lines[RestartLine]:
@@ -151,7 +198,7 @@ async def remove_app(call: Call) -> AppRemoved:
 OPERATIONS = (
     Operation("GET", "/v1/apps", "read", "List apps", list_apps, Apps),
     Operation("POST", "/v1/apps/check", "deploy", "Validate a manifest", check_manifest, CheckedManifest, MANIFEST),
-    Operation("POST", "/v1/apps/plan", "deploy", "Preview a deploy", plan_app, Plan, MANIFEST),
+    Operation("POST", "/v1/apps/plan", "deploy", "Preview a deploy", plan_app, Plan, PLAN),
     Operation("POST", "/v1/bundles", "deploy", "Upload a source archive", take_bundle, Bundle, ARCHIVE, adds=True),
     Operation("GET", "/v1/apps/{name}", "read", "Show an app", show_app, AppDocument),
     Operation("GET", "/v1/apps/{name}/why", "read", "Explain the placement of an app's replicas", why_app, AppReasons),
@@ -175,6 +222,18 @@ OPERATIONS = (
         None,
         LINES,
     ),
+    Operation("POST", "/v1/apps/{name}/stop", "deploy", "Stop an app's replicas and cron jobs", stop_app, AppStopped),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/start",
+        "deploy",
+        "Start a stopped app and stream the progress",
+        start_app,
+        DeployLine,
+        None,
+        LINES,
+    ),
+    Operation("GET", "/v1/apps/{name}/releases", "read", "List an app's releases", list_releases, Releases),
     Operation("GET", "/v1/apps/{name}/runs", "read", "List recent release commands and cron runs", list_runs, Runs),
     Operation("GET", "/v1/apps/{name}/removal", "deploy", "Preview the removal of an app", preview_removal, AppRemoved),
     Operation("DELETE", "/v1/apps/{name}", "deploy", "Stop and remove an app", remove_app, AppRemoved),

@@ -1,48 +1,193 @@
-"""The deploy route: create a release and stream its progress until it is healthy or has failed."""
+"""The routes that create a release, from new source or with other settings, and stream its progress."""
 
 from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from daemon.api.apps.app_resources import lock_packages, open_resources
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.rollouts import deploy_line, follow
+from daemon.api.apps.secrets import app_secrets_of, secret_conflicts
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
+from daemon.base.clock import deadline_in
 from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import LINES, Emit, Lines
-from daemon.web.validation import schema
-from scheduler.service import parse_manifest
+from daemon.web.validation import schema, strings_of
+from mesh.errors import ConflictError, ManifestError, UsageError
+from scheduler.manifest.manifest import Origin, decode_manifest
+from scheduler.planning.scaling import stopped_notice
+from scheduler.service import OUTDATED_DRAFT
 
-DEPLOY = schema(("manifest", "bundle"), manifest="string", bundle="string", refresh_packages="boolean")
+if TYPE_CHECKING:
+    from scheduler.manifest.drafts import Draft
+
+DEPLOY = schema(
+    ("manifest", "bundle"),
+    manifest="string",
+    bundle="string",
+    refresh_packages="boolean",
+    unedited_manifest="string",
+    commit="string",
+    dirty="boolean",
+)
+CHANGE = schema((), set="object", unset="string[]")
 
 DEPLOY_ENTRY_TIMEOUT_S = 30.0
+FETCH_S = 600.0
+
+ATTEMPTS = 20
+"""Of several simultaneous changes to one app, one succeeds in each round, and the others are drafted again."""
 
 
 async def deploy_app(call: Call) -> Lines[DeployLine]:
-    wanted = await json_of(call, DEPLOY)
-    manifest = parse_manifest(wanted["manifest"])  # a mistake is a plain 400, not a line in a stream
-    await check_domains(call.services, manifest, wanted["manifest"])
-    if manifest.bucket:
+    wanted, services = await json_of(call, DEPLOY), call.services
+    origin = Origin(wanted.get("commit") or "", wanted.get("dirty"))
+    if not re.fullmatch(r"([0-9a-f]{7,64})?", origin.commit):
+        raise UsageError("field 'commit' must be a git commit id", why="it has 7 to 64 lowercase hexadecimal digits")
+
+    async def make_draft() -> Draft:
+        deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
+        draft = await services.scheduler.draft(wanted["manifest"], wanted.get("unedited_manifest"), deadline=deadline)
+        await check_draft(call, draft)
+        return replace(draft, manifest=replace(draft.manifest, origin=origin))
+
+    first = await make_draft()  # a mistake is a plain 400, not a line in a stream
+    refresh = bool(wanted.get("refresh_packages"))
+    return Lines(lambda emit: _release(call, first, make_draft, emit, bundle=wanted["bundle"], refresh=refresh))
+
+
+async def change_settings(call: Call) -> Lines[DeployLine]:
+    wanted, services = await json_of(call, CHANGE), call.services
+    values, unset = strings_of(wanted, "set"), wanted.get("unset") or []
+    if not values and not unset:
+        raise UsageError("no setting to change", hint="give the field 'set' or 'unset'")
+
+    async def make_draft() -> Draft:
+        deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
+        draft = await services.scheduler.draft_change(call.path("name"), values, unset, deadline=deadline)
+        await check_draft(call, draft)
+        return _checked_against_secrets(services, draft)
+
+    first = await make_draft()
+    return Lines(lambda emit: _release(call, first, make_draft, emit))
+
+
+async def check_draft(call: Call, draft: Draft) -> None:
+    """Refuse a release with a domain of another app, or with a bucket that the caller may not give it."""
+    try:
+        await check_domains(call.services, draft.manifest, draft.text)
+    except ManifestError as error:
+        if draft.text == draft.written:
+            raise
+        raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
+    if draft.manifest.bucket:
         from daemon.files.s3.apps import check_bucket
 
-        await check_bucket(call.services, call.services.scheduler, call.principal, manifest)
-    refresh = bool(wanted.get("refresh_packages"))
-    return Lines(lambda emit: _deploy(call.services, wanted["manifest"], wanted["bundle"], refresh, emit))
+        await check_bucket(call.services, call.services.scheduler, call.principal, draft.manifest)
 
 
-async def _deploy(services: Services, manifest_text: str, bundle: str, refresh: bool, emit: Emit[DeployLine]) -> None:
-    manifest = parse_manifest(manifest_text)
-    name = manifest.name
-    lock_id = await lock_packages(services, manifest, emit, refresh=refresh)
-    is_alone = sum(member.trusted for member in services.ledger.state.active_members().values()) == 1
-    await emit(deploy_line(name, None, "storing the source" if is_alone else "copying the source to a second node"))
-    deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
-    notices = await open_resources(services, manifest, manifest_text, deadline=deadline)
-    deployed = await services.scheduler.deploy(manifest_text, bundle, lock_id=lock_id, deadline=deadline)
-    text = f"created release {deployed.release}"
-    await emit(deploy_line(name, deployed.release, text, debts=deployed.debts, output=(*deployed.notices, *notices)))
-    await follow(services, name, deployed.release, emit)
+def _checked_against_secrets(services: Services, draft: Draft) -> Draft:
+    """Refuse to replace an app's own DATABASE_URL, and add a notice for each variable that is set twice."""
+    assert draft.base is not None
+    name, before = draft.manifest.name, decode_manifest(draft.base.manifest)
+    own = app_secrets_of(services).read(name)
+    if "DATABASE_URL" in own and draft.manifest.database_app and not before.database_app:
+        raise ConflictError(
+            f"`database` would move {name} to another database, without its data",
+            why="the app has its own secret DATABASE_URL",
+            hint=f"to switch, run `freecloud secrets rm DATABASE_URL --app {name}` first",
+        )
+    return replace(draft, notices=(*draft.notices, *secret_conflicts(name, own, draft.manifest)))
+
+
+async def _release(
+    call: Call,
+    draft: Draft,
+    make_draft: Callable[[], Awaitable[Draft]],
+    emit: Emit[DeployLine],
+    *,
+    bundle: str | None = None,
+    refresh: bool = False,
+) -> None:
+    """Create a release and follow it. Without `bundle`, it gets the source of the release that it replaces."""
+    from daemon.api.apps.app_settings import change_documents
+
+    services, name = call.services, draft.manifest.name
+    notices: list[str] = []
+    for attempt in range(ATTEMPTS):
+        draft = await make_draft() if attempt else draft
+        changes = change_documents(services.ledger.state, draft.base, draft.manifest, call.principal)
+        lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
+        source = await _source(services, draft, bundle, emit)
+        deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
+        notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
+        try:
+            deployed = await services.scheduler.deploy(draft, source, lock_id=lock_id, deadline=deadline)
+            break
+        except ConflictError as error:
+            if error.stable_code != OUTDATED_DRAFT or attempt == ATTEMPTS - 1:
+                raise
+    output = [*(change["text"] for change in changes), *draft.notices, *deployed.notices, *dict.fromkeys(notices)]
+    line = deploy_line(
+        name, deployed.release, f"created release {deployed.release}", debts=deployed.debts, output=output
+    )
+    line["changes"] = changes
+    await emit(line)
+    await follow_release(call, name, deployed.release, emit)
+
+
+async def _source(services: Services, draft: Draft, bundle: str | None, emit: Emit[DeployLine]) -> str:
+    """Return the bundle of the new release. A stored one is fetched if this node lacks it."""
+    name = draft.manifest.name
+    if bundle is not None:
+        is_alone = sum(member.trusted for member in services.ledger.state.active_members().values()) == 1
+        await emit(deploy_line(name, None, "storing the source" if is_alone else "copying the source to a second node"))
+        return bundle
+    assert draft.base is not None
+    await emit(deploy_line(name, None, f"using the source of release {draft.base.number}"))
+    await services.scheduler.fetch_source(draft.base.bundle, deadline=deadline_in(FETCH_S))
+    return draft.base.bundle
+
+
+async def follow_release(call: Call, name: str, release: int, emit: Emit[DeployLine]) -> None:
+    """Follow a rollout. If a release that contains this one's changes replaces it, follow that release instead."""
+    services = call.services
+    while True:
+        try:
+            await follow(services, name, release, emit, host=call.request.url.hostname or "")
+            return
+        except ConflictError as error:
+            if error.stable_code == "app.stopped":
+                await emit(deploy_line(name, release, stopped_notice(name), "stopped"))
+                return
+            if (successor := _successor(services, name, release)) is None:
+                raise
+        await emit(deploy_line(name, release, f"release {successor} replaces release {release}, and has its changes"))
+        release = successor
+
+
+def _successor(services: Services, name: str, number: int) -> int | None:
+    """Return the app's current release, if it is a later one that has everything that release `number` changed."""
+    from scheduler.manifest.settings import changes_between, settings_of
+
+    releases, app = services.ledger.state.releases, services.ledger.state.apps.get(name)
+    if app is None or app.current <= number or (own := releases.get((name, number))) is None:
+        return None
+    manifest, current = decode_manifest(own.manifest), releases[name, app.current]
+    if not manifest.origin.is_change:
+        is_same = (current.bundle, current.manifest_text) == (own.bundle, own.manifest_text)
+        return app.current if is_same and decode_manifest(current.manifest).origin.is_change else None
+    if (base := releases.get((name, manifest.origin.replaces))) is None:
+        return None
+    now = settings_of(decode_manifest(current.manifest)) | {"replicas": str(app.replicas)}
+    changes = changes_between(decode_manifest(base.manifest), manifest, manifest.origin.replicas_before)
+    return app.current if all(now.get(change.key) == change.new for change in changes) else None
 
 
 OPERATIONS = (
@@ -54,6 +199,17 @@ OPERATIONS = (
         deploy_app,
         DeployLine,
         DEPLOY,
+        LINES,
+        adds=True,
+    ),
+    Operation(
+        "POST",
+        "/v1/apps/{name}/settings",
+        "deploy",
+        "Set or unset settings of an app in a new release, and stream the progress",
+        change_settings,
+        DeployLine,
+        CHANGE,
         LINES,
         adds=True,
     ),

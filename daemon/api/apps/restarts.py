@@ -1,4 +1,4 @@
-"""Following `apps restart` until every replica is replaced, or until it stops making progress."""
+"""Follows `apps restart` or `apps start` until every new replica is healthy, or until there is no progress."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from daemon.cluster.member_status import observed
 from daemon.documents.apps import Replica, RestartLine
 from daemon.monitoring.replicas import replica_document, report_of
 from daemon.web.answers import Emit
-from mesh.errors import MissingError
+from mesh.errors import ConflictError, MissingError
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import EXCLUSIVE_WAIT_S, is_preparing
 from scheduler.planning.rollout import CANNOT_START, wanted
@@ -19,11 +19,13 @@ from scheduler.planning.rollout import CANNOT_START, wanted
 class _Progress:
     """A snapshot of an app's restart as this node sees it: how many replacement replicas are healthy so far."""
 
-    def __init__(self, services: Services, name: str, index: int) -> None:
+    def __init__(self, services: Services, name: str, index: int, verb: str) -> None:
         state = services.ledger.state
         app = state.apps.get(name)
         if app is None:
-            raise MissingError(f"app {name} was removed during the restart")
+            raise MissingError(f"app {name} was removed during the {verb}")
+        if state.runs.is_stopped(name):
+            raise ConflictError(f"app {name} was stopped during the {verb}", code="app.stopped")
         manifest = decode_manifest(state.releases[name, app.current].manifest)
         placed = [each for each in state.assignments.values() if each.app == name and each.node not in state.outs]
         new = [each for each in placed if each.index > index]
@@ -51,17 +53,19 @@ def _cause(replica: Replica) -> str:
     return replica["detail"].removeprefix(CANNOT_START).partition("; restarting in ")[0] or replica["health"]
 
 
-async def follow_restart(services: Services, name: str, index: int, emit: Emit[RestartLine]) -> None:
+async def follow_restart(
+    services: Services, name: str, index: int, emit: Emit[RestartLine], verb: str = "restart"
+) -> None:
     """Report on the restart committed at `index`. As in a rollout, each healthy replica renews the deadline."""
     best, deadline = -1, 0.0
     while True:
         seen = services.pulse.count
-        now = _Progress(services, name, index)
+        now = _Progress(services, name, index, verb)
         if now.is_done:
-            text = f"restarted {now.wanted} replica{'s' * (now.wanted != 1)}" if now.wanted else "nothing to restart"
+            text = f"{verb}ed {now.wanted} replica{'s' * (now.wanted != 1)}" if now.wanted else f"nothing to {verb}"
             await emit({"app": name, "text": f"{name}: {text}", "outcome": "restarted"})
             return
-        count = f"{now.healthy} of {now.wanted} replicas restarted"
+        count = f"{now.healthy} of {now.wanted} replicas {verb}ed"
         if now.healthy > best or now.is_preparing:
             deadline = deadline_in(now.patience_s)
         if now.healthy > best:
@@ -69,7 +73,7 @@ async def follow_restart(services: Services, name: str, index: int, emit: Emit[R
             await emit({"app": name, "text": f"{name}: {count}", "outcome": None})
         if now.cannot_start or trio.current_time() >= deadline:
             cause = now.causes[0] if now.causes else "no new replica could be placed"
-            text = f"{name}: the restart stalled with {count}: {cause}"
+            text = f"{name}: the {verb} stalled with {count}: {cause}"
             await emit({"app": name, "text": text, "outcome": "stalled"})
             return
         with trio.move_on_at(deadline):

@@ -13,13 +13,14 @@ from scheduler.planning.one_offs import serving_release, slots_around
 def cron_documents(state: LedgerState, name: str) -> list[CronJob]:
     """List the cron jobs of the release that is serving."""
     release = state.releases.get((name, serving_release(state.apps[name])))
+    is_stopped = state.runs.is_stopped(name)
     return [
         {
             "name": job.name,
             "schedule": job.schedule,
             "command": job.command,
             "timeout_s": job.timeout_s,
-            "next_at": when(slots_around(job.schedule, wall_ms() // 60_000)[1] or 0) or None,
+            "next_at": None if is_stopped else when(slots_around(job.schedule, wall_ms() // 60_000)[1] or 0) or None,
         }
         for job in (() if release is None else decode_manifest(release.manifest).cron)
     ]

@@ -95,7 +95,7 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
         raise UsageError("invalid secret name", why=why)
     manifest, is_deploy = None, request.get("manifest") is not None
     if is_deploy:
-        manifest = parse_manifest(request["manifest"])
+        manifest = await _manifest_of_deploy(call, request["manifest"])
     elif app in state.apps:
         manifest = decode_manifest(state.releases[app, state.apps[app].current].manifest)
     if values:
@@ -115,7 +115,7 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
         await (store.stage if is_pending else store.update)(app, values, deadline=deadline)
         variables = store.read(app)
     warnings = [f"{name} is skipped, because {why}" for name, why in unusable.items()]
-    warnings += _conflicts(app, variables, manifest)
+    warnings += secret_conflicts(app, variables, manifest)
     if values and is_deploy and not is_pending and app in state.apps:
         warnings.append(
             "until every trusted node is upgraded, the old release gets these values too, even if the deploy fails"
@@ -123,7 +123,15 @@ async def set_app_secrets(call: Call) -> AppSecretsChanged:
     return {"app": app, "stored": sorted(values), "names": sorted(variables), "warnings": warnings}
 
 
-def _conflicts(app: str, variables: Variables, manifest: Manifest | None) -> list[str]:
+async def _manifest_of_deploy(call: Call, text: str) -> Manifest:
+    """Parse a manifest, and apply the stored settings of its app if there are any."""
+    manifest, scheduler = parse_manifest(text), call.services.scheduler
+    if manifest.name in call.services.ledger.state.apps and scheduler.manifest_of(manifest.name).stored:
+        return (await scheduler.draft(text, deadline=None)).manifest
+    return manifest
+
+
+def secret_conflicts(app: str, variables: Variables, manifest: Manifest | None) -> list[str]:
     """Describe the variables that both the app's own secrets and its manifest set."""
     if manifest is None:
         return [f"app {app} is not deployed yet"]

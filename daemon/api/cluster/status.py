@@ -22,7 +22,7 @@ from daemon.cluster.member_status import living_in, observed, state_of
 from daemon.cluster.membership import LIED
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
-from daemon.documents.status import DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
+from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
 from daemon.edge.hosted.notices import hosted_warnings
 from daemon.edge.sleep.documents import sleep_warnings
 from daemon.version import FEATURE_LEVEL, VERSION
@@ -69,12 +69,7 @@ def status_document(services: Services) -> Status:
         "nodes": _node_counts(Counter(state_of(services, member) for member in members.values())),
         "sees": _sees(services, members.values()),
         "upgrade": upgrade_document(state),
-        "apps": {
-            "total": len(apps),
-            "replicas": sum(app["replicas"] for app in apps),
-            "healthy": sum(app["healthy"] for app in apps),
-            "asleep": sum(app["asleep"] for app in apps),
-        },
+        "apps": _app_counts(apps),
         "database": _database(services),
         "links": len(services.peers.linked()),
         "refused": services.refusals.counts(),
@@ -158,10 +153,22 @@ def quorum_document(services: Services) -> Quorum:
     }
 
 
+def _app_counts(apps: list[AppSummary]) -> AppCounts:
+    counts: AppCounts = {
+        "total": len(apps),
+        "replicas": sum(app["replicas"] for app in apps),
+        "healthy": sum(app["healthy"] for app in apps),
+        "asleep": sum(app["asleep"] for app in apps),
+    }
+    if stopped := sum(bool(app.get("stopped")) for app in apps):
+        counts["stopped"] = stopped
+    return counts
+
+
 def _trouble(app: AppSummary) -> Iterator[str]:
     """What is wrong with an app that nobody is just changing."""
     see = f"see `freecloud apps why {app['name']}`"
-    if app["state"] == ReleaseState.FAILED.value:
+    if app["state"] == ReleaseState.FAILED.value and not app.get("stopped"):
         yield f"release {app['release']} failed; {see}"
     elif app["state"] == ReleaseState.STABLE.value and app["healthy"] + app["asleep"] < app["replicas"]:
         yield f"{app['healthy']} of {app['replicas']} replicas healthy; {see}"

@@ -17,13 +17,13 @@ REASON = "a request arrived while the app was idle"
 
 
 async def wake_app(ledger: Ledger, name: str) -> None:
-    """Propose one replica for an app, unless it has one by now.
+    """Propose one replica for an app, unless it is stopped or has one by now.
 
     Raises:
         FreecloudError: As `Ledger.propose` does.
     """
     app = ledger.state.apps.get(name)
-    if app is None or app.replicas:
+    if app is None or app.replicas or ledger.state.runs.is_stopped(name):
         return
     with suppress(ConflictError):  # another node or a deploy was faster
         entry = for_autoscale(Autoscale(name, app.current, 0, 1, REASON))

@@ -80,7 +80,7 @@ class Observer:
         }
         traffic = self._sources.ingress.accounts.traffic.counts()
         counts = {key: (sum(each.classes), each.classes[-1]) for key, each in traffic.items()}
-        serving = {name for name, app in core.ledger.state.apps.items() if rules.should_serve(app)}
+        serving = {name for name, app in core.ledger.state.apps.items() if rules.should_serve(core.ledger.state, app)}
         failing = self._errors.update(trio.current_time(), counts, serving)
         return (
             *(code for code, is_true in holds.items() if is_true),

@@ -90,9 +90,9 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
         seen.add(Finding(DISK_FULL, name, WARNING, f"the disk of untrusted node {name} is nearly full", hint))
 
 
-def should_serve(app: App) -> bool:
+def should_serve(state: LedgerState, app: App) -> bool:
     """Return false for an app that is stopped, or whose first release has not been healthy yet."""
-    return app.replicas > 0 and serving_release(app) > 0
+    return app.replicas > 0 and serving_release(app) > 0 and not state.runs.is_stopped(app.name)
 
 
 def check_app(seen: Observation, state: LedgerState, app: App, replicas: Sequence[Replica]) -> None:
@@ -102,7 +102,7 @@ def check_app(seen: Observation, state: LedgerState, app: App, replicas: Sequenc
     starting = sum(
         each["health"] in ("assigned", "starting") and not each["restarts"] and not each["asleep"] for each in replicas
     )
-    if not want or (ready >= want and app.state is ReleaseState.STABLE):
+    if not want or state.runs.is_stopped(app.name) or (ready >= want and app.state is ReleaseState.STABLE):
         return
     summary = f"app {app.name} has {ready} of {want} replicas healthy"
     if app.state is ReleaseState.FAILED:
@@ -118,7 +118,7 @@ def check_errors(seen: Observation, state: LedgerState, nodes: Sequence[NodeFact
     reporters: dict[str, list[str]] = {}
     for node in nodes:
         for code, _, name in (condition.partition(":") for condition in node.conditions):
-            if code == HIGH_5XX and name in state.apps and should_serve(state.apps[name]):
+            if code == HIGH_5XX and name in state.apps and should_serve(state, state.apps[name]):
                 reporters.setdefault(name, []).append(node.member.name)
     for name, through in reporters.items():
         summary = f"many requests to app {name} fail with a 5xx status (through {_names(through)})"
@@ -132,7 +132,7 @@ def check_cron(seen: Observation, state: LedgerState, app: App) -> None:
     latest = {run.job: run for run in state.runs.of(app.name).runs if run.job and run.state in finished}
     release = state.releases.get((app.name, serving_release(app)))
     for job in decode_manifest(release.manifest).cron if latest and release else ():
-        if (run := latest.get(job.name)) is not None and run.state is RunState.FAILED:
+        if (run := latest.get(job.name)) and run.state is RunState.FAILED and not state.runs.precedes_stop(run):
             summary = f"cron job {job.name} of app {app.name} {run.detail or 'failed'}"
             hint = f"run `freecloud apps runs {app.name}`; the alert resolves when the job next succeeds"
             seen.add(Finding(CRON_FAILED, f"{app.name}/{job.name}", WARNING, summary, hint))

@@ -266,7 +266,8 @@ def test_a_plan_shows_the_whole_rollout_and_changes_nothing(app: App) -> None:
     worked(app.deploy("good", replicas=2))
     before = app.until_settled(2, release=1)
     told = worked(app.deploy("next", "--plan", replicas=2))
-    assert [line[0] for line in told.splitlines()] == ["~", "+", "-", "+", "-"]
+    assert [line[0] for line in told.splitlines()] == ["~", "~", "+", "-", "+", "-"]
+    assert told.splitlines()[1] == "~ env.MODE: good -> next"
     after = app.show()
     assert (after["release"], len(after["releases"])) == (1, 1)
     assert [each["id"] for each in after["placed"]] == [each["id"] for each in before]

@@ -151,6 +151,7 @@ class Cluster:
             runs=dict(self.runs.apps),
             wall_ms=self.wall_ms,
             hosted=frozenset(self.hosted),
+            stops=dict(self.runs.stops),
         )
 
     def heard(self, node: NodeId) -> NodeFacts:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consensus.layout.table import PARTITIONS, Layout, Place
-from consensus.ledger.ledger_runs import AppRuns, RunRecord, RunState
+from consensus.ledger.ledger_runs import RUNS, AppRuns, LastStop, RunRecord, RunsSnapshot, RunState
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, MemberStatus, Release, ReleaseState
 from daemon.monitoring.alerts import rules
@@ -185,3 +185,13 @@ def test_an_error_rate_has_to_be_high_and_lasting(intervals: list[tuple[int, int
         timers.observe(10.0 * number, seen, ())
         lasting |= {each.key for each in timers.lasting()}
     assert lasting == ({(HIGH_5XX, "web")} if is_alert else set())
+
+
+def test_a_stopped_app_raises_no_alert() -> None:
+    state, seen = state_with(WEB), Observation()
+    failed = RunRecord("web", 1, "mail", 1, 0, NodeId("n"), 5, RunState.FAILED, 0)
+    state.runs.restore(RUNS.encode(RunsSnapshot(1, (AppRuns("web", (failed,)),), (LastStop("web", 6),))))
+    rules.check_app(seen, state, WEB, [])
+    rules.check_cron(seen, state, WEB)
+    rules.check_errors(seen, state, [node("alive", f"{rules.HIGH_5XX}:web")])
+    assert not seen.found and not seen.unsure

@@ -1,0 +1,90 @@
+"""`freecloud apps set`, `unset` and `releases`, and the settings that `apps show` prints."""
+
+from __future__ import annotations
+
+import argparse
+from typing import TYPE_CHECKING, Any
+
+from cli import output
+from cli.commands.deploy_progress import follow_rollout
+from cli.options import client_of
+from daemon.client import segment
+from mesh.errors import UsageError
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App, ReleaseDetails, Releases, Setting
+
+SHOWN_DEFAULTS = ("resources.cpu", "resources.memory", "resources.disk")
+ORIGINS = {"manifest": "app.yaml"}
+HIDDEN = "(hidden)"
+COMMIT_DIGITS = 12
+
+
+def configure_set(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("settings", nargs="+", metavar="KEY=VALUE", help="a key of app.yaml and its new value")
+    parser.add_argument("--unset", action="append", metavar="KEY", help="also remove this setting in the same release")
+
+
+def configure_unset(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("keys", nargs="+", metavar="KEY", help="a key of app.yaml, or a section such as autoscale")
+
+
+def set_settings(options: argparse.Namespace) -> int:
+    values: dict[str, str] = {}
+    for place, argument in enumerate(options.settings, 1):
+        key, equals, value = argument.partition("=")
+        if not key or not equals:  # not quoted, because it may be the rest of a variable's value
+            hint = 'quote a value that has spaces, as in command="python app.py"'
+            raise UsageError(f"setting {place} does not have the form KEY=VALUE", hint=hint)
+        if key in values:
+            raise UsageError(f"{key} is given twice")
+        values[key] = value
+    return _change(options, {"set": values, "unset": options.unset or []})
+
+
+def unset_settings(options: argparse.Namespace) -> int:
+    if named := [key.partition("=")[0] for key in options.keys if "=" in key]:
+        raise UsageError("`apps unset` takes no values", hint=f"write only {named[0]}")
+    return _change(options, {"unset": options.keys})
+
+
+def _change(options: argparse.Namespace, request: dict[str, Any]) -> int:
+    return follow_rollout(options, client_of(options), f"/v1/apps/{segment(options.app)}/settings", request)
+
+
+def print_settings(settings: list[Setting], *, with_defaults: bool) -> None:
+    rows = [
+        [each["key"], ORIGINS.get(each["origin"], each["origin"]), HIDDEN if each["value"] is None else each["value"]]
+        for each in settings
+        if with_defaults or each["origin"] != "default" or each["key"] in SHOWN_DEFAULTS
+    ]
+    output.table(["setting", "from", "value"], rows)
+
+
+def commit_of(release: App | ReleaseDetails) -> str:
+    """Abbreviate a release's commit; return "" if it has none."""
+    commit = (release.get("commit") or "")[:COMMIT_DIGITS]
+    return f"{commit} (dirty)" if commit and release.get("dirty") else commit
+
+
+def list_releases(options: argparse.Namespace) -> int:
+    answer: Releases = client_of(options).get(f"/v1/apps/{segment(options.app)}/releases")
+    if options.json:
+        output.result(answer)
+        return 0
+    rows = []
+    for release in answer["releases"]:
+        number = f"{release['release']}{' (current)' * release['current']}"
+        first, *rest = _changes(release)
+        rows.append([number, release["created_at"], release["made_by"], commit_of(release) or "-", first])
+        rows += [["", "", "", "", change] for change in rest]
+    output.table(["release", "created", "by", "commit", "changes"], rows)
+    return 0
+
+
+def _changes(release: ReleaseDetails) -> list[str]:
+    replaces = release["replaces"]
+    if release["changes"] is None:
+        return ["first release" if replaces is None else f"unknown; release {replaces} is no longer stored"]
+    lines = ["new source"] * bool(release["source_changed"]) + [change["text"] for change in release["changes"]]
+    return (lines or ["none"]) + [f"(compared with release {replaces})"] * (replaces != release["release"] - 1)

@@ -1,0 +1,95 @@
+"""Describes an app's settings, their changes and its releases. Only a caller who may deploy sees variables' values."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.records import Release
+from daemon.base.clock import when
+from daemon.documents.apps import ReleaseDetails, Setting, SettingChange
+from daemon.web.auth import Principal
+from scheduler.manifest.manifest import DETECTED, Manifest, decode_manifest
+from scheduler.manifest.settings import VARIABLE, Change, changes_between, settings_of
+
+
+def setting_documents(state: LedgerState, name: str, principal: Principal) -> list[Setting]:
+    """List the settings of the current release."""
+    release = state.releases[name, state.apps[name].current]
+    manifest, defaults = decode_manifest(release.manifest), settings_of(Manifest(name, ""))
+    stored = {key for key, value in manifest.stored if value is not None}
+    is_detected = DETECTED.search(release.manifest_text)
+    settings: list[Setting] = []
+    for key, value in settings_of(manifest).items():
+        setting: Setting = {"key": key, "value": None if _is_hidden(key, principal) else value, "origin": "manifest"}
+        if key in stored:
+            setting["origin"] = "stored"
+        elif value == defaults.get(key):
+            setting["origin"] = "default"
+        elif is_detected:
+            setting["origin"] = "detected"
+        settings.append(setting)
+    return settings
+
+
+def change_documents(
+    state: LedgerState, base: Release | None, manifest: Manifest, principal: Principal
+) -> list[SettingChange]:
+    """List the settings that a new release changes. The first release of an app changes none."""
+    if base is None:
+        return []
+    replicas = state.apps[base.app].replicas if base.app in state.apps else None
+    return _documents(changes_between(decode_manifest(base.manifest), manifest, replicas), principal)
+
+
+def rollback_changes(current: Release, target: Release, principal: Principal) -> list[SettingChange]:
+    """List the settings that a rollback changes. It keeps the number of replicas."""
+    after = replace(decode_manifest(target.manifest), replicas_set=False)
+    return _documents(changes_between(decode_manifest(current.manifest), after, None), principal)
+
+
+def release_documents(state: LedgerState, name: str, principal: Principal) -> list[ReleaseDetails]:
+    """List an app's releases, newest first."""
+    numbers = sorted((number for app, number in state.releases if app == name), reverse=True)
+    return [_release_document(state, state.releases[name, number], principal) for number in numbers]
+
+
+def _release_document(state: LedgerState, release: Release, principal: Principal) -> ReleaseDetails:
+    manifest = decode_manifest(release.manifest)
+    origin = manifest.origin
+    replaces = origin.replaces or release.number - 1  # an older version did not record it
+    base, changes = state.releases.get((release.app, replaces)), None
+    if base is not None:
+        changes = changes_between(decode_manifest(base.manifest), manifest, origin.replicas_before)
+    return {
+        "release": release.number,
+        "bundle": release.bundle,
+        "created_at": when(release.created_ms),
+        "current": release.number == state.apps[release.app].current,
+        "made_by": "set" if origin.is_change else "deploy",
+        "commit": origin.commit or None,
+        "dirty": origin.is_dirty,
+        "replaces": replaces or None,
+        "source_changed": None if base is None else base.bundle != release.bundle,
+        "changes": None if changes is None else _documents(changes, principal),
+    }
+
+
+def _documents(changes: list[Change], principal: Principal) -> list[SettingChange]:
+    documents = []
+    for change in changes:
+        document: SettingChange = {
+            "key": change.key,
+            "action": "added" if change.old is None else "removed" if change.new is None else "changed",
+            "old": change.old,
+            "new": change.new,
+            "text": str(change),
+        }
+        if _is_hidden(change.key, principal):
+            document |= {"old": None, "new": None, "text": f"{change.key}: {document['action']}"}
+        documents.append(document)
+    return documents
+
+
+def _is_hidden(key: str, principal: Principal) -> bool:
+    return key.startswith(VARIABLE) and "deploy" not in principal.scopes

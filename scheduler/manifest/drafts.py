@@ -1,0 +1,152 @@
+"""Combines an app's manifest with its stored settings, to give the manifest of its next release. No I/O.
+
+Stored settings come from `apps set`, `apps unset` and the dashboard's wizard. A release holds them beside the text of
+its app.yaml, and the next release inherits them from the current one. A deploy drops those that its app.yaml names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from consensus.ledger.records import Release
+from mesh.dataclass import dataclass
+from mesh.errors import ManifestError, MissingError, UsageError
+from scheduler.manifest.flat_yaml import check_key, flatten, unflatten
+from scheduler.manifest.manifest import DETECTED, Manifest, Origin, decode_manifest
+from scheduler.manifest.manifest_reader import parse
+
+Stored = dict[str, str | None]
+"""Values by key. None removes a key that the manifest has."""
+
+SUSPECTS_MAX = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """The next release of an app, before it is proposed."""
+
+    manifest: Manifest
+    text: str  # of `manifest`, with the stored settings applied
+    written: str  # the app.yaml alone, which the release stores
+    base: Release | None  # the app's current release; the draft is valid only as its successor
+    notices: tuple[str, ...] = ()
+
+
+def draft_deploy(text: str, base: Release | None, unedited: str | None = None) -> Draft:
+    """Draft a deploy. If `unedited` is given, the differences between it and `text` become stored settings.
+
+    Raises:
+        ManifestError: The text is invalid.
+        UsageError: It contradicts a stored setting.
+    """
+    manifest, inherited = parse(text), _stored_in(base)
+    typed = {} if unedited is None else _differences(unedited, text)
+    if not inherited and not typed:
+        return Draft(manifest, text, text, base)
+    written = unedited if typed and unedited is not None else text
+    flat = flatten(written)
+    named = () if DETECTED.search(written) else flat
+    dropped = [key for key in inherited if key in named and key not in typed]
+    kept = {
+        key: value
+        for key, value in inherited.items()
+        if key not in named and key not in typed and (value is not None or key in flat)
+    }
+    try:
+        draft = _draft(manifest.name, written, flat, kept | typed, base)
+    except ManifestError as error:
+        raise _contradiction(manifest.name, flat | typed, kept, error) from error
+    notices = [f"app.yaml replaces the stored settings {', '.join(dropped)}"] if dropped else []
+    notices += [f"keeping the stored settings {', '.join(kept)}"] if kept else []
+    return replace(draft, notices=tuple(notices))
+
+
+def draft_change(base: Release, values: Mapping[str, str], unset: Iterable[str]) -> Draft:
+    """Draft a release that has the source and the app.yaml of `base`, and other stored settings.
+
+    Raises:
+        UsageError: A key or a value is invalid.
+        MissingError: A key to unset is not set.
+    """
+    flat, stored = flatten(base.manifest_text), _stored_in(base)
+    removed = [key for wanted in dict.fromkeys(unset) for key in _matching(base.app, wanted, flat, stored)]
+    restored = [key for key in removed if stored.get(key) is not None]
+    stored = {key: value for key, value in (stored | dict.fromkeys(removed)).items() if key not in restored}
+    for key in values:
+        check_key(key)
+        if key in removed:
+            raise UsageError(f"{key} cannot be both set and unset")
+    try:
+        draft = _draft(base.app, base.manifest_text, flat, {**stored, **values}, base)
+    except ManifestError as error:
+        hint = error.hint
+        if "replicas and autoscale" in error.what:
+            hint = f"add `--unset {'autoscale' if 'replicas' in values else 'replicas'}`"
+        raise UsageError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
+    before, is_detected = decode_manifest(base.manifest).origin, bool(DETECTED.search(base.manifest_text))
+    origin = Origin(before.commit, before.is_dirty, is_change=True)
+    manifest = replace(draft.manifest, replicas_set="replicas" in values, origin=origin)
+    notices = []
+    if back := [key for key in restored if key in flat]:
+        source = "detection" if is_detected else "app.yaml"
+        notices.append(f"{', '.join(back)}: the value from {source} applies again; unset it once more to remove it")
+    if not is_detected and (named := [key for key in (*values, *removed) if key in flat and key not in restored]):
+        notices.append(f"app.yaml names {', '.join(named)}, so the next deploy undoes this; change it there too")
+    return replace(draft, manifest=manifest, notices=tuple(notices))
+
+
+def _draft(name: str, written: str, flat: Mapping[str, str], stored: Stored, base: Release | None) -> Draft:
+    text = _combined(name, flat, stored)
+    # The app keeps its number of replicas, and a stored number would undo `apps scale` at every deploy.
+    lasting = sorted((key, value) for key, value in stored.items() if key != "replicas" or value is None)
+    return Draft(replace(parse(text), stored=tuple(lasting)), text, written, base)
+
+
+def _combined(name: str, flat: Mapping[str, str | None], stored: Stored) -> str:
+    return unflatten(name, {key: value for key, value in {**flat, **stored}.items() if value is not None})
+
+
+def _stored_in(release: Release | None) -> Stored:
+    return {} if release is None else dict(decode_manifest(release.manifest).stored)
+
+
+def _differences(unedited: str, text: str) -> Stored:
+    try:
+        old = flatten(unedited)
+    except ManifestError:
+        return {}  # the edits repaired the file, so the edited text takes its place
+    new = flatten(text)
+    return {key: new.get(key) for key in old | new if old.get(key) != new.get(key)}
+
+
+def _matching(app: str, wanted: str, flat: Mapping[str, str], stored: Stored) -> list[str]:
+    """Return the keys that unsetting a key or a section affects: the stored ones, or else those of the manifest."""
+    check_key(wanted, may_be_section=True)
+    keys = [key for key in {**flat, **stored} if wanted in (key, key.partition(".")[0])]
+    found = [key for key in keys if stored.get(key) is not None] or [key for key in keys if key not in stored]
+    if not found:
+        raise MissingError(f"{wanted} is not set for {app}", hint=f"see `freecloud apps show {app}`")
+    return found
+
+
+def _contradiction(name: str, flat: Mapping[str, str | None], kept: Stored, error: ManifestError) -> UsageError:
+    """Name the stored settings that do not fit a new manifest."""
+    by_entry = [key for key in kept if key.rpartition(".")[2] in error.what]
+    by_section = [key.partition(".")[0] for key in kept if key.partition(".")[0] in error.what]
+    for suspect in list(dict.fromkeys((*by_entry, *by_section)))[:SUSPECTS_MAX]:
+        rest = {key: value for key, value in kept.items() if suspect not in (key, key.partition(".")[0])}
+        try:
+            parse(_combined(name, flat, rest))
+        except ManifestError:
+            continue
+        keys = [key for key in kept if key not in rest]
+        break
+    else:
+        keys = list(kept)
+    if all(kept[key] is None for key in keys):
+        hint = f"give it a value with `freecloud apps set {name}`, or deploy with an app.yaml"
+    else:
+        hint = f"run `freecloud apps unset {name} {' '.join(key for key in keys if kept[key] is not None)}` first"
+    what = f"the manifest contradicts the stored settings of {name} ({', '.join(keys)})"
+    return UsageError(what, why=error.what, hint=hint, code="app.settings")

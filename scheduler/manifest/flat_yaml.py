@@ -1,0 +1,113 @@
+"""Converts between the text of an app.yaml and its flat form, in which `resources.memory` is one key with a text.
+
+The flat form is that of `freecloud apps set`. Only `manifest_reader` validates the values.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping as Values
+
+from mesh.errors import ManifestError, UsageError
+from scheduler.manifest.app_kinds import command_of
+from scheduler.manifest.manifest_fields import Section, nearest, pairs_of, text_of
+from scheduler.manifest.manifest_reader import KEYS, TEXT_BYTES_MAX
+from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, read_tree
+
+SECTIONS = ("env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http")
+"""The keys whose entries are settings of their own."""
+
+LISTS = ("secrets", "generated_secrets", "domains", "packages", "cron")
+COMMANDS = ("command", "build", "release_command")
+FLAGS = ("database", "exclusive", "untrusted", "spa", "public", "sticky", "rollout.rollback")
+FIXED = {"name": "deploy the app under the new name", "source": "change it in app.yaml, and deploy"}
+
+_FLAG = re.compile(r"true|false|yes|no|on|off", re.IGNORECASE)
+_BETWEEN_ITEMS = re.compile(r",(?!\s*[<>=!])")
+"""A comma before an operator belongs to a version range."""
+
+_UNSAFE_IN_YAML = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
+
+
+def flatten(text: str) -> dict[str, str]:
+    """Return the keys that a manifest names, without `name` and `source`.
+
+    Raises:
+        ManifestError: The text does not have the structure of a manifest.
+    """
+    top, flat = Section(read_tree(text), "", KEYS), {}
+    for key in (key for key in KEYS if top.has(key) and key not in FIXED):
+        node = top.node_of(key)
+        if key in SECTIONS:
+            for name, value in pairs_of(node, key, TEXT_BYTES_MAX):
+                flat[f"{key}.{name.text}"] = text_of(value, f"{key}.{name.text}", bytes_max=TEXT_BYTES_MAX)
+        elif key in COMMANDS:
+            flat[key] = command_of(node, key)
+        else:
+            is_text = isinstance(node, Scalar)
+            flat[key] = text_of(node, key, bytes_max=TEXT_BYTES_MAX) if is_text else _written(node)
+    return flat
+
+
+def unflatten(name: str, flat: Values[str, str]) -> str:
+    """Write an app's manifest.
+
+    Raises:
+        UsageError: A list or a mapping is not valid YAML.
+    """
+    lines = [f"name: {_quoted(name)}"]
+    sections: dict[str, list[str]] = {}
+    for key, value in flat.items():
+        section, dot, entry = key.partition(".")
+        if dot:
+            sections.setdefault(section, []).append(f"{_quoted(entry)}: {_value(key, value)}")
+        else:
+            lines.append(f"{key}: {_value(key, value)}")
+    lines += [f"{section}: {{{', '.join(entries)}}}" for section, entries in sections.items()]
+    return "\n".join(lines) + "\n"
+
+
+def check_key(key: str, *, may_be_section: bool = False) -> None:
+    """Raise UsageError unless a key has the form of a setting. The reader checks the part after the dot."""
+    top, dot, entry = key.partition(".")
+    if top not in KEYS:
+        hint = f"for a variable, write env.{key}" if re.fullmatch(r"[A-Z][A-Z0-9_]*", key) else nearest(top, KEYS)
+        hint = f"did you mean 'resources.{key}'?" if key in ("cpu", "memory", "disk") else hint
+        raise UsageError(f"unknown setting {key[:200]!r}", hint=hint)
+    if top in FIXED:
+        raise UsageError(f"{top} cannot be changed without a deploy", hint=FIXED[top])
+    if len(key) > 200:
+        raise UsageError(f"invalid setting {key[:40]!r}…", why="a key has at most 200 characters")
+    if top in SECTIONS and not entry and (dot or not may_be_section):
+        raise UsageError(f"{top} is a section", hint=f"name one of its keys, as in {top}.KEY=VALUE")
+    if top not in SECTIONS and dot:
+        hint = "write `database={engine: NAME}`" if top == "database" else f"set {top} as a whole"
+        raise UsageError(f"unknown setting {key!r}", hint=hint)
+
+
+def _value(key: str, value: str) -> str:
+    """Write a value as YAML. It is parsed first if it has a structure, so that it cannot add other keys."""
+    if key in FLAGS and _FLAG.fullmatch(value):
+        return value.lower()
+    if key in (*LISTS, "database") and value.lstrip().startswith(("[", "{")):
+        try:
+            return _written(read_tree(value))
+        except ManifestError as error:
+            raise UsageError(f"invalid value for {key}: {error.what}", why=error.why, hint=error.hint) from error
+    if key in LISTS and key != "cron":
+        return f"[{', '.join(_quoted(item.strip()) for item in _BETWEEN_ITEMS.split(value) if item.strip())}]"
+    return _quoted(value)
+
+
+def _written(node: Node) -> str:
+    match node:
+        case Sequence():
+            return f"[{', '.join(map(_written, node.items))}]"
+        case Mapping():
+            return f"{{{', '.join(f'{_quoted(key.text)}: {_written(value)}' for key, value in node.entries)}}}"
+    return "null" if node.kind is ScalarKind.NULL else _quoted(node.text)
+
+
+def _quoted(text: str) -> str:
+    return _UNSAFE_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))

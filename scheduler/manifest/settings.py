@@ -1,0 +1,151 @@
+"""A manifest as a flat list of settings, such as `resources.memory`, and the differences between two releases.
+
+Each value is written as `freecloud apps set` takes it.
+"""
+
+from __future__ import annotations
+
+import json
+
+from mesh.dataclass import dataclass
+from scheduler.manifest.manifest import Autoscaling, CronJob, Manifest, show_duration
+
+VARIABLE = "env."
+"""Begins the key of a variable, whose value not every caller may see."""
+
+VALUE_CHARACTERS_MAX = 200
+"""A longer value is shortened in a sentence."""
+
+_UNITS = (
+    ("Ti", 1 << 40), ("T", 10**12), ("Gi", 1 << 30), ("G", 10**9), ("Mi", 1 << 20), ("M", 10**6), ("Ki", 1 << 10),
+    ("K", 10**3), ("B", 1),
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A setting that differs between two releases. None stands for a setting that is absent."""
+
+    key: str
+    old: str | None
+    new: str | None
+
+    def __str__(self) -> str:
+        return f"{self.key}: {_shown(self.old)} -> {_shown(self.new)}"
+
+
+def settings_of(manifest: Manifest) -> dict[str, str]:
+    """Return the settings, including defaults. `replicas` is left out, because it belongs to the app."""
+    found = _running(manifest) | _attached(manifest) | _placement(manifest) | _lifecycle(manifest)
+    named = {"env": manifest.env, "versions": manifest.packages.versions, "constraints": manifest.constraints}
+    pairs = {f"{section}.{name}": value for section, each in named.items() for name, value in each}
+    return {key: value for key, value in found.items() if value} | pairs
+
+
+def changes_between(before: Manifest, after: Manifest, replicas: int | None) -> list[Change]:
+    """List the settings that differ. `replicas` is the number that the app had before, if it is known."""
+    old, new = settings_of(before), settings_of(after)
+    if after.replicas_set:
+        old["replicas"], new["replicas"] = str(before.replicas if replicas is None else replicas), str(after.replicas)
+    return [Change(key, old.get(key), new.get(key)) for key in old | new if old.get(key) != new.get(key)]
+
+
+def _running(manifest: Manifest) -> dict[str, str]:
+    resources, http = manifest.resources, manifest.http
+    return {
+        "kind": manifest.kind.value,
+        "runtime": manifest.runtime,
+        "command": manifest.command,
+        "install": manifest.install,
+        "build": manifest.build,
+        "release_command": manifest.release_command,
+        "root": manifest.root,
+        "spa": _flag(manifest.spa),
+        "packages": ", ".join(_package(name, wanted) for name, wanted in manifest.packages.listed),
+        "resources.cpu": _number(resources.cpu),
+        "resources.memory": _size(resources.memory_bytes),
+        "resources.disk": _size(resources.disk_bytes),
+        "public": _flag(manifest.public),
+        "domains": ", ".join(manifest.domains),
+        "sticky": _flag(http.sticky),
+        "http.timeout": show_duration(http.timeout_s) if http.timeout_s else "",
+        "http.max_body": _size(http.body_bytes_max) if http.body_bytes_max else "",
+        "cron": f"[{', '.join(map(_job, manifest.cron))}]" if manifest.cron else "",
+    }
+
+
+def _attached(manifest: Manifest) -> dict[str, str]:
+    database = "true" if manifest.has_database else manifest.database_app
+    return {
+        "database": f"{{engine: {manifest.engine}}}" if manifest.engine else database,
+        "bucket": manifest.bucket,
+        "secrets": ", ".join(name for name in manifest.secrets if ":" not in name),
+        "generated_secrets": ", ".join(manifest.generated_secrets),
+    }
+
+
+def _placement(manifest: Manifest) -> dict[str, str]:
+    return {
+        "spread": manifest.spread.value,
+        "exclusive": _flag(manifest.exclusive),
+        "untrusted": "hosted" if manifest.hosted else _flag(manifest.untrusted),
+        **({} if manifest.autoscale is None else _autoscale(manifest.autoscale)),
+    }
+
+
+def _autoscale(autoscale: Autoscaling) -> dict[str, str]:
+    return {
+        "autoscale.min": str(autoscale.min),
+        "autoscale.max": str(autoscale.max),
+        "autoscale.requests": _number(autoscale.requests) if autoscale.requests else "",
+        "autoscale.cpu": f"{_number(autoscale.cpu_percent)}%" if autoscale.cpu_percent else "",
+        "autoscale.memory": f"{_number(autoscale.memory_percent)}%" if autoscale.memory_percent else "",
+        "autoscale.cooldown": show_duration(autoscale.cooldown_s),
+    }
+
+
+def _lifecycle(manifest: Manifest) -> dict[str, str]:
+    health, rollout, restart = manifest.health, manifest.rollout, manifest.restart
+    return {
+        "health.path": health.path,
+        "health.interval": show_duration(health.interval_s),
+        "health.timeout": show_duration(health.timeout_s),
+        "health.healthy_after": str(health.healthy_after),
+        "health.unhealthy_after": str(health.unhealthy_after),
+        "rollout.max_unavailable": str(rollout.max_unavailable),
+        "rollout.max_surge": str(rollout.max_surge),
+        "rollout.deadline": show_duration(rollout.deadline_s),
+        "rollout.rollback": _flag(rollout.rollback),
+        "restart.backoff": f"{show_duration(restart.backoff_min_s)}..{show_duration(restart.backoff_max_s)}",
+        "restart.give_up_after": str(restart.give_up_after or "none"),
+        "stop.signal": manifest.stop.signal,
+        "stop.grace": show_duration(manifest.stop.grace_s),
+    }
+
+
+def _flag(value: bool) -> str:
+    return "true" if value else "false"
+
+
+def _number(value: float) -> str:
+    return f"{value:f}".rstrip("0").removesuffix(".")
+
+
+def _size(size_bytes: int) -> str:
+    """Write a size exactly, so that two different sizes never look the same."""
+    return next(f"{size_bytes // factor}{unit}" for unit, factor in _UNITS if size_bytes % factor == 0)
+
+
+def _package(name: str, wanted: str) -> str:
+    return name if wanted == "*" else f"{name}{'' if wanted[:1] in '<>=!' else '='}{wanted}"
+
+
+def _job(job: CronJob) -> str:
+    fields = {"name": job.name, "schedule": job.schedule, "command": job.command}
+    return json.dumps(fields | {"timeout": show_duration(job.timeout_s)}, ensure_ascii=False)
+
+
+def _shown(value: str | None) -> str:
+    if value is None:
+        return "(not set)"
+    return value[:VALUE_CHARACTERS_MAX] + "…" * (len(value) > VALUE_CHARACTERS_MAX) or '""'

@@ -1,0 +1,109 @@
+"""Reading and changing the settings of a running app, and stopping and starting it."""
+
+from __future__ import annotations
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from daemon.client import Client
+from mesh.errors import RefusedError
+from tests.acceptance.shared.test_apps import App, app, worked
+from tests.e2e.cluster import Cluster, Daemon, wait_until
+from tests.e2e.live import Live
+from tests.unit.cli.test_git_commit import git
+
+__all__ = ["app"]
+
+
+def token(node: Daemon, name: str, scope: str) -> str:
+    return str(node.client.post("/v1/tokens", {"name": name, "scopes": [scope], "life_ms": 600_000})["token"])
+
+
+def client_with(node: Daemon, secret: str) -> Client:
+    return Client(Path(), node=f"http://{node.addresses['http']}", token=secret)
+
+
+def values(document: dict) -> dict[str, str | None]:
+    return {each["key"]: each["value"] for each in document["settings"]}
+
+
+def test_settings_are_shown_changed_kept_and_listed(app: App, mesh: Cluster, tmp_path: Path) -> None:
+    app.manifest("first", database=True)
+    for words in (["init"], ["add", "."], ["commit", "-m", "first"]):
+        git(tmp_path, *words)
+    worked(app.deploy("first", database=True))
+    mesh.wait_applied()
+    lacking = next(node for node in mesh.nodes if node.name not in app.show()["holders"])
+    done = app.apps("set", "env.COLOUR=deep blue", "http.timeout=2m", node=lacking)
+    assert "release 2 is healthy" in worked(done) and "env.COLOUR: (not set) -> deep blue" in done.err
+    app.until_answered("deep blue", "/COLOUR")
+
+    changes = ("env.MODE: first -> second", "database: true -> (not set)")
+    planned, done = worked(app.deploy("second", "--plan")), app.deploy("second")
+    assert all(change in planned and change in done.err for change in changes), done.err
+    mesh.wait_applied()
+    shown = [line.split(None, 2) for line in worked(app.apps("show")).splitlines()]
+    assert ["env.COLOUR", "stored", "deep blue"] in shown and ["command", "app.yaml", "python3 app.py"] in shown
+    history = app.apps("releases", "--json").json["releases"]
+    assert [(each["made_by"], each["dirty"]) for each in history] == [
+        ("deploy", True),
+        ("set", False),
+        ("deploy", False),
+    ]
+    assert f"{git(tmp_path, 'rev-parse', 'HEAD')[:12]} (dirty)" in worked(app.apps("releases"))
+
+    reader, deployer = token(app.other, "reader", "read"), token(app.other, "deployer", "deploy")
+    routes = ["/v1/events", "/v1/apps", *(f"/v1/apps/{app.name}{end}" for end in ("", "/releases", "/why"))]
+    seen = json.dumps([client_with(app.other, reader).get(route) for route in routes])
+    assert "env.COLOUR" in seen and "deep blue" not in seen
+    with Live(app.other, deployer) as live:
+        subscription = live.subscribe("app", name=app.name)
+        assert values(live.data(subscription))["env.COLOUR"] == "deep blue"
+        live.send(type="auth", token=reader)
+        live.data(subscription, lambda document: values(document)["env.COLOUR"] is None)
+    for secret in (reader, deployer):  # the first use of a bucket needs the scope data
+        with pytest.raises(RefusedError, match="permission denied"):
+            client_with(app.other, secret).post(f"/v1/apps/{app.name}/settings", {"set": {"bucket": "others"}})
+
+
+def test_simultaneous_changes_and_a_deploy_all_take_effect(app: App, mesh: Cluster, tmp_path: Path) -> None:
+    worked(app.deploy("first"))
+    old = app.one.client.get(f"/v1/apps/{app.name}")["releases"][0]["bundle"]
+    (tmp_path / "src" / "new.py").touch()
+    with ThreadPoolExecutor() as pool:
+        runs = [pool.submit(app.apps, "set", f"env.ON_{node.name}=1", node=node) for node in mesh.nodes]
+        runs.append(pool.submit(app.deploy, "second"))
+    assert [run.result().status for run in runs] == [0] * 4, [run.result().err for run in runs]
+    mesh.wait_applied()
+    shown = app.show()
+    assert {"env.ON_n1": "1", "env.ON_n2": "1", "env.ON_n3": "1", "env.MODE": "second"}.items() <= values(shown).items()
+    assert shown["release"] == 5 and shown["releases"][-1]["bundle"] != old
+
+
+@pytest.mark.soak
+def test_a_failed_change_is_rolled_back_and_forgotten(app: App, mesh: Cluster) -> None:
+    worked(app.deploy("first"))
+    done = app.apps("set", "env.MODE=crash", "env.OTHER=1")
+    assert done.status == 1 and "rolled back to release 1" in done.err
+    worked(app.apps("set", "sticky=true"))
+    assert values(app.show())["env.MODE"] == "first" and "env.OTHER" not in values(app.show())
+
+
+def test_a_stopped_app_stays_stopped_until_it_is_started(app: App, mesh: Cluster) -> None:
+    worked(app.deploy("first", replicas=2))
+    assert "is stopped; " in worked(app.apps("stop")) and app.placed() == []
+    wait_until("the app refuses requests", lambda: app.ask()[0] == 503)
+    assert [app.name, "stopped"] in [line.split()[:2] for line in worked(app.other.run("apps", "list")).splitlines()]
+    status = app.other.status()
+    assert status["apps"]["stopped"] == 1 and not [text for text in status["warnings"] if app.name in text]
+    assert "it is stopped" in app.apps("restart").err
+    last = json.loads(app.apps("set", "env.MODE=second", "--json").out.splitlines()[-1])
+    assert last["outcome"] == "stopped" and f"apps start {app.name}" in last["text"] and app.placed() == []
+    assert "release 2 is healthy" in worked(app.apps("start"))
+    app.until_settled(2, 2)
+    worked(app.apps("stop"))
+    worked(app.apps("start"))
+    assert [each["health"] for each in app.placed()] == ["healthy"] * 2

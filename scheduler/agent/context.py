@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Mapping
 from dataclasses import field
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -89,10 +90,7 @@ async def prepare(
     Raises:
         FailedError: With the code BUILD_FAILED if the release is at fault.
     """
-
-    async def fetch(into: Path) -> None:
-        await around.bundles.unpack(plan.bundle, into, deadline=trio.current_time() + FETCH_S_MAX)
-
+    fetch = partial(fetch_source, plan, around)
     await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
     built = Built(plan.app, key="")
     if plan.has_build:
@@ -102,6 +100,10 @@ async def prepare(
         await fetch(folder.unpacking)
         await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
     return await trio.to_thread.run_sync(_add_programs, plan, around, folder, built)
+
+
+async def fetch_source(plan: ReplicaPlan, around: ReplicaContext, into: Path) -> None:
+    await around.bundles.unpack(plan.bundle, into, deadline=trio.current_time() + FETCH_S_MAX)
 
 
 def _add_programs(plan: ReplicaPlan, around: ReplicaContext, folder: ReplicaFolder, built: Built) -> Prepared:

@@ -29,6 +29,7 @@ from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
 from scheduler.agent.context import Bundles, ReplicaContext
+from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
 from scheduler.agent.one_off_runner import OneOffRunner
@@ -138,6 +139,7 @@ class Runner:
             rng=rng,
         )
         self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
+        self._early = EarlyBuilds(self._around, source.plan_for)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Adopt, then follow the assignments until cancelled."""
@@ -205,6 +207,7 @@ class Runner:
         """
         report_s = max(0.0, deadline - trio.current_time())
         self._stopping = "this node is shutting down"
+        self._early.cancel_all()
         for replica in self._replicas.values():
             replica.retire(self._stopping, leave_s=0.0, drain_s=SHUTDOWN_DRAIN_S)
         if self._runs is not None:
@@ -231,6 +234,8 @@ class Runner:
                 self._begin(nursery, self._source.plan_for(assignment), None)
             except FreecloudError as error:
                 self._refused[assignment.replica_id] = str(error)
+        if self._ledger is not None and not self._stopping:
+            self._early.compare(nursery, self._ledger.state, assigned.values())
 
     def _assigned(self) -> Mapping[str, Assignment]:
         plans = {replica_id: replica.plan for replica_id, replica in self._replicas.items()}

@@ -7,14 +7,14 @@ find it. The code that runs a build is imported on first use.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from contextlib import closing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 import trio
 
-from mesh.errors import FailedError
+from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, write_built
 from scheduler.builds import store
@@ -23,12 +23,13 @@ from scheduler.builds.toolchain import PackageSource, Toolchain, load_toolchain
 from scheduler.manifest.manifest import BUCKET_KEY, DATABASE, STATIC
 from scheduler.planning.model import FETCHING, INSTALLING
 from scheduler.runtimes.capacity import node_capacity
-from scheduler.runtimes.logs import log_path
+from scheduler.runtimes.logs import LogPosition, log_path
 from scheduler.runtimes.messages import BUILD_FAILED, ReplicaPlan
 from scheduler.runtimes.runtime import NodeAppLimits, Runtime
 from scheduler.runtimes.sandbox import Sandbox
 
 PRUNE_EVERY_S = 3600.0
+FOLLOW_EVERY_S = 0.2
 BUILDS_AT_ONCE = max(2, int(node_capacity().cpus) // 2)
 
 Fetch = Callable[[Path], Awaitable[None]]
@@ -50,6 +51,20 @@ class _Inputs:
     key: str
     secret_values: Mapping[str, str]
     tools: Toolchain
+    log: Path
+
+
+@dataclass(slots=True)
+class _EarlyBuild:
+    """A build that began before any replica asked for it. The first that does takes over its output."""
+
+    release: int
+    bundle: str
+    done: trio.Event = field(default_factory=trio.Event)
+    has_log: bool = False  # the previous build's log is gone
+    is_built: bool = False
+    is_joined: bool = False
+    error: FreecloudError | OSError | None = None
 
 
 class Builder:
@@ -72,6 +87,7 @@ class Builder:
         self._open_secrets = open_secrets
         self._slots = trio.Semaphore(BUILDS_AT_ONCE)
         self._turns: dict[str, _BuildLock] = {}
+        self._early: dict[str, _EarlyBuild] = {}  # the latest of each app
         self._busy: Counter[str] = Counter()  # calls of `provide` in progress, by app
         self._pruning = trio.Lock()
         self._prune_wanted = trio.Event()
@@ -90,17 +106,74 @@ class Builder:
         if (built := await trio.to_thread.run_sync(self._already_provided, plan, folder)) is not None:
             return built
         on_stage(INSTALLING)
-        async with self._pruning:
-            self._busy[plan.app] += 1
-        try:
-            inputs = await self._inputs(plan)
+        log = log_path(self._folders.logs, plan.app, plan.replica_id)
+        async with self._using(plan.app):
+            await self._join_early(plan, log)
+            inputs = await self._inputs(plan, log)
             built = await self._result(plan, inputs.key) or await self._build_once(plan, inputs, fetch, on_stage)
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             return built
+
+    def start_early(self, nursery: trio.Nursery, scope: trio.CancelScope, plan: ReplicaPlan, fetch: Fetch) -> None:
+        """Build a release in the background, until `scope` is cancelled. A failure affects only a waiting replica."""
+        previous, early = self._early.get(plan.app), _EarlyBuild(plan.release, plan.bundle)
+        self._early[plan.app] = early
+
+        async def build() -> None:
+            log = AppBuilds(self._folders, plan.app).early_log
+            async with self._using(plan.app):
+                if previous is not None:
+                    await previous.done.wait()
+                await trio.to_thread.run_sync(remove_tree, log.parent)
+                early.has_log = True
+                inputs = await self._inputs(plan, log)
+                if await self._result(plan, inputs.key) is None:
+                    await self._build_once(plan, inputs, fetch, lambda stage: None)
+                    early.is_built = True
+
+        async def run() -> None:
+            try:
+                with scope:
+                    await build()
+            except (FreecloudError, OSError) as error:
+                early.error = error
+            finally:
+                early.done.set()
+
+        nursery.start_soon(run)
+
+    async def _join_early(self, plan: ReplicaPlan, path: Path) -> None:
+        """Wait for the release's early build, and copy its output. One that has already failed is ignored."""
+        early = self._early.get(plan.app)
+        if early is None or early.is_joined or (early.release, early.bundle) != (plan.release, plan.bundle):
+            return
+        early.is_joined = True
+        if early.done.is_set() and not early.is_built:
+            return
+        from scheduler.builds.output import BuildLog
+
+        output, position, is_done = AppBuilds(self._folders, plan.app).early_log, LogPosition(0, 0), False
+        with closing(BuildLog(path, self._allowance)) as log:
+            while not is_done:
+                with trio.move_on_after(FOLLOW_EVERY_S):
+                    await early.done.wait()
+                is_done = early.done.is_set()
+                if early.has_log and self._early.get(plan.app) is early:
+                    position = await trio.to_thread.run_sync(log.relay_file, output, position)
+        if isinstance(early.error, FailedError) and early.error.stable_code == BUILD_FAILED:
+            raise early.error
+
+    @asynccontextmanager
+    async def _using(self, app: str) -> AsyncIterator[None]:
+        """Keep an app's directories from being pruned."""
+        async with self._pruning:
+            self._busy[app] += 1
+        try:
+            yield
         finally:
-            self._busy -= Counter([plan.app])
-            if plan.app not in self._busy:
-                self._turns.pop(plan.app, None)
+            self._busy -= Counter([app])
+            if app not in self._busy:
+                self._turns.pop(app, None)
                 self.prune_soon()
 
     def prune_soon(self) -> None:
@@ -123,6 +196,7 @@ class Builder:
         """Remove old results, environments and caches, but nothing that a replica or a build uses."""
         async with self._pruning:
             busy = frozenset(self._busy)
+            self._early = {app: early for app, early in self._early.items() if app in apps}
             for run in await trio.to_thread.run_sync(lambda: list(self._folders.builds.glob("*/scratch/run"))):
                 if run.parent.parent.name not in busy:  # left by a daemon that was killed during a build
                     await self._runtime.abandon(run)
@@ -138,8 +212,8 @@ class Builder:
         venv = store.older_venv(folder.requirements, plan.bundle, self._folders, interpreter)
         return None if venv is None else Built(plan.app, "", venv.name, str(interpreter))
 
-    async def _inputs(self, plan: ReplicaPlan) -> _Inputs:
-        tools = await self._toolchain(plan) if plan.packages else Toolchain()
+    async def _inputs(self, plan: ReplicaPlan, log: Path) -> _Inputs:
+        tools = await self._toolchain(plan, log) if plan.packages else Toolchain()
         own = tuple(name for name in plan.secrets if not name.startswith((DATABASE, BUCKET_KEY)))
         values = dict(await self._open_secrets(own)) if own else {}
         interpreter = str(self._sandbox.interpreter.path)
@@ -148,16 +222,16 @@ class Builder:
         # Settings modules expect DATABASE_URL and the bucket's variables to be set. They do not affect the result.
         if plan.build and (given := tuple(name for name in plan.secrets if name not in own)):
             values |= await self._open_secrets(given)
-        return _Inputs(key, values, tools)
+        return _Inputs(key, values, tools, log)
 
-    async def _toolchain(self, plan: ReplicaPlan) -> Toolchain:
+    async def _toolchain(self, plan: ReplicaPlan, path: Path) -> Toolchain:
         from scheduler.builds.output import BuildLog
         from scheduler.builds.own_versions import own_versions
 
         if self._packages is None:
             raise FailedError("this node cannot install packages")
         own = await trio.to_thread.run_sync(own_versions, plan, self._sandbox, self._folders.apps.parent)
-        with closing(BuildLog(log_path(self._folders.logs, plan.app, plan.replica_id), self._allowance)) as log:
+        with closing(BuildLog(path, self._allowance)) as log:
             name = await self._packages(plan, own, log)
         return await trio.to_thread.run_sync(load_toolchain, self._folders.packages, name)
 
@@ -195,8 +269,7 @@ class Builder:
         from scheduler.builds.steps import run_steps
         from scheduler.builds.workspace import Workspace
 
-        path = log_path(self._folders.logs, plan.app, plan.replica_id)
-        with closing(BuildLog(path, self._allowance)) as log:
+        with closing(BuildLog(inputs.log, self._allowance)) as log:
             source, node = builds.source(inputs.key), (self._runtime, self._sandbox, self._allowance)
             workspace = Workspace(plan, builds, source, *node, log, inputs.secret_values, inputs.tools)
             return await run_steps(workspace, inputs.key)

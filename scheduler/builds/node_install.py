@@ -2,20 +2,36 @@
 
 from __future__ import annotations
 
+import json
+import os
 import re
+import shutil
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 import trio
 
 from mesh.errors import FailedError
+from scheduler.builds import node_cache
 from scheduler.builds.fetched_tools import fetch_tool
 from scheduler.builds.node_project import MANAGERS, NodeProject, declared_manager, manager_package, read_node_project
+from scheduler.builds.own_versions import node_version
+from scheduler.builds.programs import SYSTEM_PATH
 from scheduler.builds.workspace import Workspace, build_error
 from scheduler.runtimes.messages import BUILD_FAILED
 
+NOT_SAVED = "the next build will install the dependencies again, because "
 IN_FOLDER = ("/bin/sh", "-c", 'cd "./$0" && exec "$@"')
 
+# Installs with another package.json, and puts the original back.
+WITH_PACKAGE = """
+cd "./$0" && cp package.json "$TMPDIR/package.original" && cat "$TMPDIR/package.json" >package.json || exit
+"$@"
+status=$?
+cat "$TMPDIR/package.original" >package.json && exit $status
+"""
+
+_ADD_NODE = 'add `versions: {nodejs: "22"}` to app.yaml'
 _WRONG_VERSION = re.compile(
     r"ERR_PNPM_(LOCKFILE_BREAKING|BAD_PM_VERSION|UNSUPPORTED_ENGINE|NO_LOCKFILE|LOCKFILE_CONFIG|FROZEN_LOCKFILE_WITH|"
     r"BROKEN_LOCKFILE)|packages field missing|\"packageManager\"|YN0028|engine \"yarn\"|/corepack"
@@ -41,9 +57,6 @@ async def install_node(workspace: Workspace) -> None:
         workspace.log.note(f"this node's {project.manager} cannot install the project")
         await _fetch_manager(workspace, project, project.manager)
         await _install(workspace, project)
-
-
-_ADD_NODE = 'add `versions: {nodejs: "22"}` to app.yaml'
 
 
 async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: str) -> None:
@@ -114,14 +127,55 @@ def berry_settings(variables: Mapping[str, str], npm: Mapping[str, str], configu
 
 
 async def _install(workspace: Workspace, project: NodeProject) -> None:
+    """Install the dependencies or copy them from the last install, and then run the project's own scripts."""
+    builds, source, folder = workspace.builds, workspace.source, str(project.folder)
     command = [project.manager, *project.arguments]
     title = f"Installing dependencies from {workspace.plan.install} with {' '.join(command[:2])}"
     if project.manager == "pnpm":
-        command.append(f"--store-dir={workspace.builds.cache / 'pnpm'}")
+        command.append(f"--store-dir={builds.cache / 'pnpm'}")
     variables = workspace.install_variables(project.configuration)
-    await workspace.run("install", title, (*IN_FOLDER, str(project.folder), *command), variables)
+    reuse = await trio.to_thread.run_sync(_plan_reuse, workspace, project, command, variables)
+    if isinstance(reuse, str):
+        await workspace.run("install", title, (*IN_FOLDER, folder, *command), variables)
+        workspace.log.note(f"{NOT_SAVED}{reuse}")
+    elif await trio.to_thread.run_sync(node_cache.restore, builds, source, reuse, workspace.owner):
+        workspace.log.skipped(title)
+    else:
+        shell = IN_FOLDER
+        if reuse.scripts:
+            await trio.to_thread.run_sync(_write_without_scripts, workspace, project, reuse.scripts)
+            shell = ("/bin/sh", "-c", WITH_PACKAGE)
+        await workspace.run("install", title, (*shell, folder, *command), variables)
+        if reason := await trio.to_thread.run_sync(node_cache.save, builds, source, reuse, workspace.owner):
+            workspace.log.note(f"{NOT_SAVED}{reason}")
+    for script in () if isinstance(reuse, str) else reuse.scripts:
+        run = (*IN_FOLDER, folder, project.manager, "run", script)
+        await workspace.run("install", f"Running the {script} script", run, variables)
     if project.uses_pnp and "YARN_CACHE_FOLDER" in workspace.exported:
         await _export_pnp(workspace, project)
+
+
+def _plan_reuse(
+    workspace: Workspace, project: NodeProject, command: list[str], variables: Mapping[str, str]
+) -> node_cache.Reuse | str:
+    if project.uses_pnp and "YARN_CACHE_FOLDER" not in workspace.exported:
+        return "this node's Yarn keeps them outside the source"
+    own = dict(workspace.node.programs).get(project.manager) or shutil.which(
+        project.manager, path=":".join(SYSTEM_PATH)
+    )
+    settings = {
+        "command": [*command, str(project.folder), str(workspace.builds.path)],
+        "variables": sorted(variables.items()),  # an install script may read any of them
+        "owner": sorted(workspace.owner_npm.items()),
+        "node": [node_version(workspace), workspace.tools.name],
+        "manager": [str(own), os.stat(own).st_mtime_ns if own else 0, *map(str, workspace.fetched)],  # noqa: PTH116
+    }
+    return node_cache.plan_reuse(workspace.source, project, settings)
+
+
+def _write_without_scripts(workspace: Workspace, project: NodeProject, scripts: tuple[str, ...]) -> None:
+    kept = {name: command for name, command in project.scripts.items() if name not in scripts}
+    workspace.write_temporary("package.json", json.dumps({**project.package, "scripts": kept}, indent=2))
 
 
 async def _export_pnp(workspace: Workspace, project: NodeProject) -> None:

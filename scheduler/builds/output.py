@@ -6,14 +6,17 @@ import os
 import re
 from collections import deque
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
-from scheduler.runtimes.logs import LOG_FILES, LogRecord, escape_controls
+from scheduler.manifest.version_ranges import in_range, parse_range, parse_version
+from scheduler.runtimes.logs import LOG_FILES, LogPosition, LogRecord, escape_controls, read_on
 from scheduler.runtimes.messages import STEP_BEGIN, STEP_END
 from scheduler.runtimes.runtime import NodeAppLimits
 from scheduler.runtimes.shim_log import RotatedLog
 
 LINES_KEPT = 200
+RELAY_BYTES = 256 * 1024
 CAUSE_CHARACTERS_MAX = 200
 SECRET_CHARACTERS_MIN = 8
 """Shorter values, such as "true" or "8080", occur in ordinary output."""
@@ -27,6 +30,18 @@ _NOISE = re.compile(
     r"npm (warn|notice)|WARNING: |\[notice\]|errors: |error: (subprocess-exited|metadata-generation)|"
     r"error Command failed|ELIFECYCLE|ERROR: ResolutionImpossible|× |╰─>"
 )
+_NEEDS = {
+    "python": re.compile(r"requires a different Python: \S+ not in '([^']+)'|project's Python requirement: `([^`]+)`"),
+    "nodejs": re.compile(
+        r"(?:EBADENGINE|notsup) +[Rr]equired: *\{.{0,80}?node\W?: ?['\"]([^'\"]+)|"
+        r"engine \"node\" is incompatible with this module. Expected version \"([^\"]+)|"
+        r"Your Node version is incompatible[^\n]*\s+Expected version: ([^\n]+)|"
+        r"Unsupported engine: wanted: \{\"node\":\"([^\"]+)"
+    ),
+    "go": re.compile(r"requires go (>= ?[\d.]+)"),
+}
+_IGNORED_RELEASE = re.compile(r"(\d[\d.]*) Requires-Python ([^;\n]+)")
+_NOT_FOUND = re.compile(r"No matching distribution found for [\w.\[\],-]+([^;\s]*)")
 
 
 class BuildLog(RotatedLog):
@@ -71,9 +86,52 @@ class BuildLog(RotatedLog):
         self.recent.append(text)
         self.feed("o" if record.stream == "stdout" else "e", text.encode() + b"\n")
 
+    def relay_file(self, path: Path, position: LogPosition) -> LogPosition:
+        """Relay the lines of another log that follow this position; return the new position. Blocks."""
+        for _ in range(128):  # enough for all of a log's files
+            records, after = read_on(path, position, RELAY_BYTES)
+            for record in records:
+                self.relay(record)
+            if after == position:
+                break
+            position = after
+        return position
+
     def close(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)
+
+
+def version_advice(output: Iterable[str]) -> str:
+    """Name the `versions` line that a tool's complaint about the runtime calls for; "" if there is no complaint."""
+    text = "\n".join(output)
+    needs = [
+        (name, found[found.lastindex or 0]) for name, pattern in _NEEDS.items() for found in pattern.finditer(text)
+    ]
+    if missing := _NOT_FOUND.search(text):  # pip lists every release that it ignored, whether or not it was asked for
+        for release, python in _IGNORED_RELEASE.findall(text):
+            with suppress(ValueError):
+                if not missing[1] or in_range(parse_version(release), _as_range(missing[1])):
+                    needs.append(("python", python))
+    for language, written in needs:
+        with suppress(ValueError):  # a form that `versions` cannot express
+            wanted = _as_range(written)
+            parse_range(wanted)
+            return f'the app or a package needs another version; set `versions: {{{language}: "{wanted}"}}` in app.yaml'
+    return ""
+
+
+def _as_range(written: str) -> str:
+    """Translate a range of pip or npm for `versions`. Of alternatives, the last is taken, which is the newest."""
+    clauses = []
+    for sign, version in re.findall(r"([<>=!~^]*) *v?(\d+(?:\.\d+)*)", written.rpartition("||")[2][:100]):
+        parts = version.split(".")
+        if sign in ("^", "~", "~="):
+            kept = parts[: {"^": 1, "~": 2, "~=": max(1, len(parts) - 1)}[sign]]
+            clauses += [f">={version}", "<" + ".".join([*kept[:-1], str(int(kept[-1]) + 1)])]
+        elif sign != "!=":
+            clauses.append(sign + version if sign.strip("=") else version)
+    return ",".join(clauses)
 
 
 def failure_cause(output: Iterable[str]) -> str:

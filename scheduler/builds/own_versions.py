@@ -10,6 +10,7 @@ from pathlib import Path
 
 from scheduler.agent.replica_files import node_for
 from scheduler.builds.programs import ASK_S_MAX, SYSTEM_PATH, has_system_program
+from scheduler.builds.workspace import Workspace
 from scheduler.runtimes.messages import ReplicaPlan
 from scheduler.runtimes.sandbox import Sandbox
 
@@ -22,6 +23,14 @@ def own_versions(plan: ReplicaPlan, sandbox: Sandbox, home: Path) -> dict[str, s
         argument = "version" if language == "go" else "--version"
         found[language] = _version(program, argument, program.stat().st_mtime_ns) if program else ""
     return found
+
+
+def node_version(workspace: Workspace) -> str:
+    """Return the version of this node's Node.js that a build gets; "" if its Node.js is from conda-forge."""
+    program = dict(workspace.node.programs).get("node") or _system_program("node", workspace.sandbox)
+    return (
+        _version(program, "--version", program.stat().st_mtime_ns) if program and not workspace.tools.has_node else ""
+    )
 
 
 def _program(language: str, plan: ReplicaPlan, sandbox: Sandbox, home: Path) -> Path | None:

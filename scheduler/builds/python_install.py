@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import posixpath
 import re
 from collections.abc import Iterable, Mapping
@@ -203,10 +202,9 @@ def _prepare(workspace: Workspace, venv: Path, wanted: Requirements, install: st
     create_shared_folder(venv, workspace.owner)
     arguments = []
     for option, text in wanted.generated.items():
-        path = workspace.tmp / ("pyproject-dependencies.txt" if option == "-r" else "locked-versions.txt")
-        path.write_text(text, encoding="utf-8")
-        if workspace.owner is not None:
-            os.chown(path, workspace.owner, workspace.owner)
+        path = workspace.write_temporary(
+            "pyproject-dependencies.txt" if option == "-r" else "locked-versions.txt", text
+        )
         arguments += [option, str(path)]
     return arguments or (["-r", install] if install else [])
 

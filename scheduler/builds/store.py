@@ -4,6 +4,8 @@
     builds/APP/results/KEY/build.json   written last, so a result without it is incomplete
     builds/APP/cache/                   the package managers' downloads
     builds/APP/tools/KEY/               a package manager such as uv or pnpm, which replicas share read-only
+    builds/APP/modules/                 the last Node.js install; see `scheduler.builds.node_cache`
+    builds/APP/early/                   the log of a build that no replica has asked for yet
     builds/APP/scratch/                 temporary files of the build in progress
     venvs/APP.KEY/                      a Python environment, which replicas share read-only
     venvs/KEY/                          the same, made by a version that shared them between apps
@@ -71,6 +73,18 @@ class AppBuilds:
     @property
     def cache_size(self) -> Path:
         return self.path / "cache.size"
+
+    @property
+    def modules(self) -> Path:
+        return self.path / "modules"
+
+    @property
+    def modules_size(self) -> Path:
+        return self.path / "modules.size"
+
+    @property
+    def early_log(self) -> Path:
+        return self.path / "early" / "output.log"
 
     @property
     def tools(self) -> Path:
@@ -245,11 +259,12 @@ def _caches_over_limit(apps: list[AppBuilds]) -> Iterator[Path]:
     """Yield the caches that are too large, too old, or the least recently used beyond the node's total."""
     measured = []
     for builds in apps:
-        if builds.cache.exists():
-            try:
-                measured.append((builds.cache_size.stat().st_mtime, int(builds.cache_size.read_text()), builds.cache))
-            except (FileNotFoundError, ValueError):  # the daemon was killed before it measured the cache
-                yield builds.cache
+        for cache, size_file in ((builds.cache, builds.cache_size), (builds.modules, builds.modules_size)):
+            if cache.exists():
+                try:
+                    measured.append((size_file.stat().st_mtime, int(size_file.read_text()), cache))
+                except (FileNotFoundError, ValueError):  # the daemon was killed before it measured the cache
+                    yield cache
     total = 0
     for used_at, size, cache in sorted(measured, reverse=True):
         if size > CACHE_BYTES_MAX or total + size > ALL_CACHES_BYTES_MAX or time.time() - used_at > UNUSED_S_MAX:

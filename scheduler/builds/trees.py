@@ -84,6 +84,19 @@ def copy_tree(source: Path, target: Path, owner: int | None, *, without: Path | 
         os.chown(target, owner, owner)
 
 
+def copy_entry(source: Path, target: Path, owner: int | None) -> None:
+    """Copy a file, link or directory of a sealed tree."""
+    if source.is_symlink():
+        target.symlink_to(source.readlink())
+    elif source.is_dir():
+        copy_tree(source, target, owner)
+        target.chmod(0o755)
+    else:
+        _copy_file(str(source), target)
+    if owner is not None:
+        os.chown(target, owner, owner, follow_symlinks=False)
+
+
 def _copy_file(source: str, target: Path) -> None:
     with open(source, "rb", buffering=0) as reader, target.open("xb") as writer:  # noqa: PTH123
         status = os.fstat(reader.fileno())

@@ -16,13 +16,13 @@ from mesh.text_files import decode_text
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import default_environment, give_tree, link_poetry, link_python, node_for
-from scheduler.builds.output import BuildLog, failure_cause
+from scheduler.builds.output import BuildLog, failure_cause, version_advice
 from scheduler.builds.owner_settings import OwnerSettings
 from scheduler.builds.programs import SYSTEM_PATH, NodeInstallation, has_system_program
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import Toolchain
 from scheduler.runtimes.capacity import node_capacity
-from scheduler.runtimes.logs import LogPosition, read_on
+from scheduler.runtimes.logs import LogPosition
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
 from scheduler.runtimes.procfs import boottime
 from scheduler.runtimes.runtime import (
@@ -40,7 +40,6 @@ from scheduler.runtimes.sandbox import Sandbox
 STEP_S_MAX = 900.0
 START_S_MAX = 20.0
 RELAY_EVERY_S = 0.2
-RELAY_BYTES = 256 * 1024
 
 CPU = 2.0
 MEMORY_BYTES = 2 << 30
@@ -116,6 +115,7 @@ class Workspace:
     source_programs: list[str] = field(default_factory=list)
     node: NodeInstallation = field(init=False)
     _settings: OwnerSettings = field(init=False)
+    _advice: str = ""  # from any step so far, because npm only warns about a Node.js that is too old
 
     @property
     def owner(self) -> int | None:
@@ -184,6 +184,17 @@ class Workspace:
         """Set variables for all further steps and for the replicas. Paths in the source are adjusted for each copy."""
         self.defaults |= variables
         self.exported |= variables
+
+    def write_temporary(self, name: str, text: str) -> Path:
+        """Write a file into the steps' TMPDIR. Blocks."""
+        path = self.tmp / name
+        remove_tree(path)
+        path.unlink(missing_ok=True)  # an earlier step may have left a link there
+        with path.open("x", encoding="utf-8") as file:
+            file.write(text)
+        if self.owner is not None:
+            os.chown(path, self.owner, self.owner)
+        return path
 
     def install_variables(self, *texts: str) -> dict[str, str]:
         """Return the manifest's `env` and the secrets that an installer needs.
@@ -300,7 +311,7 @@ class Workspace:
             while True:
                 await trio.sleep(RELAY_EVERY_S)
                 with trio.CancelScope(shield=True):  # a lost position would repeat lines
-                    position = await trio.to_thread.run_sync(self._relay, launch.log, position)
+                    position = await trio.to_thread.run_sync(self.log.relay_file, launch.log, position)
                 if trio.current_time() - renewed > RENEW_EVERY_S / 2:
                     renewed = trio.current_time()
                     await run.renew(boottime())
@@ -318,22 +329,13 @@ class Workspace:
             with trio.CancelScope(shield=True):
                 if run.facts.exit is None:
                     await run.stop(0.0)
-                await trio.to_thread.run_sync(self._relay, launch.log, position)
+                await trio.to_thread.run_sync(self.log.relay_file, launch.log, position)
         return outcome
-
-    def _relay(self, path: Path, position: LogPosition) -> LogPosition:
-        for _ in range(128):  # enough for all of a step's log files
-            records, after = read_on(path, position, RELAY_BYTES)
-            for record in records:
-                self.log.relay(record)
-            if after == position:
-                break
-            position = after
-        return position
 
     def _check(self, kind: str, outcome: RunExit | str) -> None:
         if isinstance(outcome, str) or outcome.out_of_memory:
             raise build_error(f"{kind} failed: {outcome}")
+        self._advice = version_advice(self.log.recent) or self._advice
         if outcome.code == 0:
             return
         cause = failure_cause(self.log.recent).replace(f"{self.source}/", "")
@@ -341,7 +343,7 @@ class Workspace:
             raise FailedError(f"{kind} was interrupted: {outcome}")
         if "no space left on device" in cause.lower():
             raise FailedError(f"{kind} failed: this node's disk is full")
-        raise build_error(f"{kind} failed: {cause or outcome}")
+        raise build_error(f"{kind} failed: {cause or outcome}", self._advice)
 
 
 def _look(watch: DiskWatch) -> str | None:

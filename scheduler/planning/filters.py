@@ -23,7 +23,7 @@ from scheduler.manifest.manifest import (
     Stop,
     show_size,
 )
-from scheduler.planning.interpreters import needed_programs
+from scheduler.planning.interpreters import manifest_line, needed_programs
 from scheduler.planning.model import ClusterView, NodeFacts
 from scheduler.planning.trust import distrust, takes_orders
 
@@ -177,7 +177,7 @@ def interpreter(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """Nodes of older versions report no programs, and are allowed."""
     for program, key in needed_programs(wish.manifest) if room.record.programs else ():
         if program not in room.record.programs:
-            return f"does not have `{program}` installed, which the app's `{key}` needs"
+            return f"does not have `{program}` installed, which the app's `{key}` needs{manifest_line(program)}"
     return None
 
 

@@ -22,6 +22,13 @@ FROM_NPM = ("bun", "deno", "pnpm", "yarn")
 FROM_VERSIONS = {"nodejs": ("node", "npm", "npx"), "go": ("go",)}
 """The programs that a node downloads for a key of `versions` if it lacks them."""
 
+LINES = {
+    **dict.fromkeys(("node", "npm", "npx"), 'versions: {nodejs: "22"}'), "go": 'versions: {go: ">=1.22"}',
+    "bundle": "packages: [ruby]", "cargo": "packages: [rust]", "java": "packages: [openjdk]",
+    "mix": "packages: [elixir]", "pnpm": "packages: [nodejs, pnpm]", "yarn": "packages: [nodejs, yarn]",
+}  # fmt: skip
+"""The manifest line that provides a program, unless its package has the program's name."""
+
 _FIRST_PROGRAM = re.compile(r"\s*(?:cd\s+[\w./-]+\s*&&\s*)?(?:\w+=[^\s'\"\\`(]*[ \t]+)*(?:exec\s+)?([a-z]+)(?:\s|$)")
 _MAY_DO_WITHOUT = re.compile(r"[;|&\n]|\bPATH=")
 
@@ -33,6 +40,11 @@ def needed_programs(manifest: Manifest) -> tuple[tuple[str, str], ...]:
         return ()  # any package may provide the program
     provided = {program for name, _ in manifest.packages.versions for program in FROM_VERSIONS.get(name, ())}
     return tuple(need for need in _used_programs(manifest) if need[0] not in provided)
+
+
+def manifest_line(program: str) -> str:
+    """Return the end of a message about a missing program, which names the manifest line that provides it."""
+    return f" (add `{LINES.get(program, f'packages: [{program}]')}` to app.yaml)"
 
 
 def _used_programs(manifest: Manifest) -> tuple[tuple[str, str], ...]:

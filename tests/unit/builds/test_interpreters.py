@@ -10,6 +10,7 @@ import pytest
 from gossip.members import MemberState
 from gossip.record import RECORD, NodeRecord
 from scheduler.manifest.manifest import Manifest
+from scheduler.manifest.manifest_reader import parse
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, interpreter, refusal
 from scheduler.planning.model import NodeFacts
 from tests.unit.gossip.network import a_record
@@ -38,7 +39,8 @@ def wish(manifest: Manifest) -> PlacementRequest:
 )
 def test_a_node_without_the_interpreter_is_refused(manifest: Manifest, program: str, key: str) -> None:
     reason = refusal(room("python"), wish(manifest))
-    assert reason == f"does not have `{program}` installed, which the app's `{key}` needs"
+    assert str(reason).startswith(f"does not have `{program}` installed, which the app's `{key}` needs (add `")
+    assert parse(f"name: web\ncommand: x\n{str(reason).split('`')[-2]}\n").packages
     assert interpreter(room("python", program), wish(manifest)) is None
     assert interpreter(room(), wish(manifest)) is None
 

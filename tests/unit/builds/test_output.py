@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.builds.output import BuildLog, failure_cause
+from scheduler.builds.output import BuildLog, failure_cause, version_advice
 from scheduler.runtimes.logs import LogRecord, read_tail
 from scheduler.runtimes.runtime import NodeAppLimits
 
@@ -53,3 +53,29 @@ def test_credentials_colours_and_progress_bars_are_removed(tmp_path: Path) -> No
             log.relay(LogRecord(0, "stdout", text, continued=False))
     lines = [record.text for record in read_tail(tmp_path / "log", 10, 4096)[0]]
     assert lines == ["from https://****@example.test/@scope", "**** is true", "100%"]
+
+
+IGNORED = (
+    "ERROR: Ignored the following versions that require a different python version: 6.0 Requires-Python >=3.12; "
+    "7.0 Requires-Python >=3.14\nERROR: No matching distribution found for "
+)
+
+
+@pytest.mark.parametrize(
+    ("output", "line"),
+    [
+        (IGNORED + "Django==7.0", 'python: ">=3.14"'),
+        (IGNORED + "django<6.1,>=6.0", 'python: ">=3.12"'),
+        (IGNORED + "Django==99", ""),
+        ("ERROR: Package 'a' requires a different Python: 3.11.2 not in '<4,>=3.13'", 'python: "<4,>=3.13"'),
+        ("which is incompatible with the project's Python requirement: `==3.12.*`", 'python: "3.12"'),
+        ('npm error notsup Required: {"node":">=22"}', 'nodejs: ">=22"'),
+        ("npm warn EBADENGINE   required: { node: '^20.19.0 || ^22.12.0' },", 'nodejs: ">=22.12.0,<23"'),
+        ('error a@1: The engine "node" is incompatible with this module. Expected version "22.x".', 'nodejs: "22"'),
+        ("go: go.mod requires go >= 1.27 (running go 1.22.1)", 'go: ">=1.27"'),
+        ("npm error 404 Not Found", ""),
+    ],
+)
+def test_a_complaint_about_the_runtime_names_the_line_to_add(output: str, line: str) -> None:
+    advice = version_advice(output.splitlines())
+    assert f"`versions: {{{line}}}`" in advice if line else not advice

@@ -225,3 +225,81 @@ async def test_node_from_a_version_manager_runs_npm_ci(
         await node.runner.stop_all(deadline=trio.current_time() + 30)
     assert "==> Installing dependencies from package.json with npm ci" in log_of(home)
     assert f"hello from npm{prefix}/bin/node" in log_of(home)
+
+
+async def deploy_while_running(node: Node, build: str) -> None:
+    """Deploy a second release to a node that runs the first, and wait until its early build has printed "early"."""
+    start(node, "")
+    await node.until_healthy("web-1")
+    node.ledger.deploy(MANIFEST + f"build: {json.dumps(build)}\n", "source")
+    log = trio.Path(node.home / "builds" / "web" / "early" / "output.log")
+    while not await log.exists() or " o early" not in await log.read_text():  # noqa: ASYNC110 - a file
+        await trio.sleep(0.02)
+
+
+async def test_a_node_builds_the_next_release_before_it_is_assigned(tmp_path: Path) -> None:
+    async with Node(tmp_path, LocalLedger(), VendoredSources()).running() as node:
+        await deploy_while_running(node, "echo early; echo once >> $PIP_CACHE_DIR")
+        node.ledger.assign("web", 2)
+        await node.until_healthy("web-2", restarts=0)
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert log_of(tmp_path, "web-2").count("early") == 1
+    assert "early" not in log_of(tmp_path, "web-1")
+    assert (tmp_path / "builds" / "web" / "cache" / "pip").read_text() == "once\n"
+
+
+async def test_an_early_build_that_has_failed_is_repeated(tmp_path: Path) -> None:
+    async with Node(tmp_path, LocalLedger(), VendoredSources()).running() as node:
+        await deploy_while_running(node, "test -e $PIP_CACHE_DIR || { touch $PIP_CACHE_DIR; echo early; exit 1; }")
+        await node.runner._around.builder._early["web"].done.wait()
+        node.ledger.assign("web", 2)
+        await node.until_healthy("web-2", restarts=0)
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert not [line for line in log_of(tmp_path, "web-2") if "failed" in line]
+
+
+async def test_a_replica_shows_the_error_of_the_early_build_that_it_waits_for(tmp_path: Path) -> None:
+    async with Node(tmp_path, LocalLedger(), VendoredSources()).running() as node:
+        await deploy_while_running(node, "echo early; until test -e $PIP_CACHE_DIR; do sleep 0.02; done; nothing")
+        node.ledger.assign("web", 2)
+        while "early" not in log_of(tmp_path, "web-2"):  # noqa: ASYNC110 - a file
+            await trio.sleep(0.02)
+        (tmp_path / "builds" / "web" / "cache" / "pip").touch()
+        reports = await node.until(lambda reports: reports[-1].health is ReplicaHealth.BACKING_OFF)
+        assert "nothing: not found" in reports[-1].detail
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+
+
+async def test_an_early_build_stops_when_its_release_is_replaced(tmp_path: Path) -> None:
+    async with Node(tmp_path, LocalLedger(), VendoredSources()).running() as node:
+        await deploy_while_running(node, "echo early; exec sleep 600")
+        node.ledger.assign("web", node.ledger.deploy(MANIFEST + "build: echo next\n", "source"))
+        await node.until_healthy("web-2", restarts=0)
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert "early" not in log_of(tmp_path, "web-2")
+
+
+async def test_poetry_run_runs_the_command(tmp_path: Path) -> None:
+    sources = VendoredSources({"pyproject.toml": '[tool.poetry]\nname = "web"\npackage-mode = false\n'})
+    async with Node(tmp_path, LocalLedger(), sources).running() as node:
+        keys = "install: pyproject.toml\nbuild: poetry install && poetry run echo built\n"
+        node.ledger.deploy(MANIFEST.replace("python", "poetry run python") + keys, "source")
+        node.ledger.assign("web", 1)
+        await node.until_healthy("web-1", restarts=0)
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert "built" in log_of(tmp_path)
+
+
+async def test_only_the_databases_password_is_masked(tmp_path: Path) -> None:
+    values = {"FREECLOUD_DB_HOST": "127.0.0.1", "FREECLOUD_DB_PASSWORD": "top-secret"}
+    node = Node(tmp_path, LocalLedger(), VendoredSources())
+
+    async def open_secrets(names: tuple[str, ...]) -> dict[str, str]:
+        return values
+
+    node.runner._around.builder._open_secrets = open_secrets
+    async with node.running():
+        start(node, "build: echo $FREECLOUD_DB_HOST $FREECLOUD_DB_PASSWORD; exit 1\nsecrets: [TOKEN]\n")
+        await node.until(lambda reports: bool(reports) and reports[0].health is ReplicaHealth.BACKING_OFF)
+        await node.runner.stop_all(deadline=trio.current_time() + 30)
+    assert "127.0.0.1 ****" in log_of(tmp_path)

@@ -1,7 +1,8 @@
-"""Claim: the Flask and Express examples are healthy within 30 s of a first `freecloud deploy`, and whereami within 5 s.
+"""Claim: a first deploy of the Flask or Express example takes 30 s at most, and one of a changed line 5 s.
 
-Three nodes, three replicas, so every node installs the dependencies. Cold: a new mesh with empty caches. Cached: the
-next deploy, with a changed source file and the same dependencies; it includes replacing the replicas one by one. The
+Three nodes, three replicas, so every node installs the dependencies. Cold: a new mesh with empty caches, with the
+machine's own runtime or with one that each node downloads from conda-forge. One changed line: the next deploy, with the
+same dependencies; it includes replacing the replicas one by one. whereami has no dependencies, and a target of 5 s. The
 peer is the least that it could take: one copy of the same program, installed and started by hand until it answers.
 """
 
@@ -26,6 +27,7 @@ from bench.samples import NotMeasuredError
 NODES = 3
 PLAIN_TARGET_S = 5.0
 COLD_TARGET_S = 30.0
+CHANGE_TARGET_S = 5.0
 INSTALL_S_MAX = 300
 BY_HAND = "by hand"
 
@@ -36,6 +38,8 @@ class Project:
 
     folder: str
     changed_file: str
+    changed_line: str
+    runtime: str  # a package of conda-forge
     install: str
     start: str
 
@@ -44,10 +48,19 @@ PROJECTS = {
     "flask": Project(
         "flask",
         "app.py",
+        "CHANGED = True\n",
+        "python=3.13",
         '"$PYTHON" -m venv .venv && .venv/bin/pip install -q --no-cache-dir -r requirements.txt',
         "exec .venv/bin/gunicorn --bind 127.0.0.1:$PORT app:app",
     ),
-    "express": Project("express", "server.js", "npm install --no-audit --no-fund --cache .npm", "exec npm start"),
+    "express": Project(
+        "express",
+        "server.js",
+        "const changed = true;\n",
+        "nodejs=22",
+        "npm install --no-audit --no-fund --cache .npm",
+        "exec npm start",
+    ),
 }
 
 
@@ -67,7 +80,20 @@ def measure(run: Run) -> None:
             continue
         (cold, cached), (cold_by_hand, cached_by_hand) = zip(*deployed, strict=True), zip(*started, strict=True)
         run.medians(f"{name}, cold", cold, target=COLD_TARGET_S, peer=(BY_HAND, cold_by_hand))
-        run.medians(f"{name}, cached", cached, peer=(BY_HAND, cached_by_hand))
+        run.medians(f"{name}, one changed line", cached, target=CHANGE_TARGET_S, peer=(BY_HAND, cached_by_hand))
+        measure_downloaded(run, name, project)
+
+
+def measure_downloaded(run: Run, name: str, project: Project) -> None:
+    label = f"{name} with a downloaded {project.runtime}"
+    try:
+        deployed = [deploy_twice(project, f"packages: [{project.runtime}]\n") for _ in range(run.count)]
+    except NotMeasuredError as error:
+        run.skip(f"{label}: {error}")
+        return
+    cold, changed = zip(*deployed, strict=True)
+    run.medians(f"{label}, cold", cold, target=COLD_TARGET_S)
+    run.medians(f"{label}, one changed line", changed, target=CHANGE_TARGET_S)
 
 
 def deploy_whereami() -> float:
@@ -79,16 +105,20 @@ def start_whereami() -> float:
     return start_by_hand(MANIFEST.parent / "src", 'exec "$PYTHON" app.py')
 
 
-def deploy_twice(project: Project) -> tuple[float, float]:
-    """Return the seconds that a first deploy takes, and those of a second one with changed code."""
+def deploy_twice(project: Project, keys: str = "") -> tuple[float, float]:
+    """Return the seconds that a first deploy takes, and those of a second one with a changed line.
+
+    Args:
+        keys: More lines for app.yaml.
+    """
     with scratch() as folder, mesh(folder, NODES) as ours:
         node, source = ours.nodes[0], copy_of(project, folder)
         done = node.run("init", str(source))
         if done.status != 0:
             raise NotMeasuredError(done.err.strip())
-        append(source / "app.yaml", f"replicas: {NODES}\n")
+        append(source / "app.yaml", f"replicas: {NODES}\n{keys}")
         cold_s = deploy(node, source / "app.yaml")
-        append(source / project.changed_file, "\n")
+        append(source / project.changed_file, project.changed_line)
         return cold_s, deploy(node, source / "app.yaml")
 
 

@@ -27,6 +27,7 @@ class Client:
     address: str = ""  # "" for one through a unix socket
     uid: int | None = None  # of the process at the other end of a unix socket
     is_encrypted: bool = False
+    is_from_listener: bool = False  # its address is the one that the port is bound to, so it is on this machine
 
 
 class Accounts(Protocol):

@@ -212,22 +212,23 @@ class PgServer:
             watch.look(now, self._limits.idle_transaction_s)
 
     async def _accept_all(self, listeners: Sequence[trio.SocketListener], nursery: trio.Nursery) -> None:
-        def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
+        def admit(listener: trio.SocketListener, stream: trio.SocketStream) -> None:
             self._accepted += 1
             if len(self._lines) >= CROWD * self._limits.connections_max:
                 self._met[Limit.CONNECTIONS.code] += 1
                 stream.socket.close()
             else:
-                nursery.start_soon(self._serve, stream, nursery)
+                bound = listener.socket.getsockname()  # a path for a unix socket
+                nursery.start_soon(self._serve, stream, bound[0] if isinstance(bound, tuple) else None, nursery)
 
         with self._accepting:
             await accept_all(listeners, admit)
 
     # --- one connection -----------------------------------------------------------------------------------------------
 
-    async def _serve(self, stream: trio.SocketStream, nursery: trio.Nursery) -> None:
+    async def _serve(self, stream: trio.SocketStream, listener_host: str | None, nursery: trio.Nursery) -> None:
         try:
-            line = SocketTransport(stream, self._limits.stalled_s)
+            line = SocketTransport(stream, self._limits.stalled_s, listener_host)
         except OSError:  # the client is already gone
             stream.socket.close()
             return

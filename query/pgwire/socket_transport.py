@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections.abc import Callable
+from dataclasses import replace
 from math import inf
 
 import trio
@@ -30,17 +31,17 @@ class SocketTransport:
 
     Args:
         stalled_s: A client that reads nothing for this long counts as disconnected.
+        listener_host: The address that the listening socket is bound to.
 
     Raises:
         OSError: The client has already disconnected.
     """
 
-    def __init__(self, stream: trio.SocketStream, stalled_s: float) -> None:
+    def __init__(self, stream: trio.SocketStream, stalled_s: float, listener_host: str | None = None) -> None:
         endpoints = endpoints_of(stream.socket, "postgresql")
-        self.client = Client(
-            endpoints.client[0] if endpoints.client is not None else "",
-            endpoints.peer.uid if endpoints.peer is not None else None,
-        )
+        address = endpoints.client[0] if endpoints.client is not None else ""
+        uid = endpoints.peer.uid if endpoints.peer is not None else None
+        self.client = Client(address, uid, is_from_listener=address == listener_host)
         self._socket = socket.socket(stream.socket.family, socket.SOCK_STREAM, fileno=stream.socket.detach())
         self._stream: ByteStream = SocketByteStream(self._socket)
         self._tls: TlsSession | None = None
@@ -62,7 +63,7 @@ class SocketTransport:
         except BROKEN as error:
             raise ClientGone from error
         self._stream = EncryptedStream(plain, self._tls)
-        self.client = Client(self.client.address, self.client.uid, is_encrypted=True)
+        self.client = replace(self.client, is_encrypted=True)
 
     def settle(self, reactor: Reactor | None) -> None:
         """Nothing but messages will come: wait for them in the cheapest way."""

@@ -36,7 +36,7 @@ class NodeAccounts:
     async def trusts(self, client: Client, user: str) -> bool:
         """Return whether the client may log in as any role without a password: the owner or root on the Unix socket."""
         if client.address:
-            if not client.is_encrypted and not _is_here(client.address):
+            if not (client.is_encrypted or client.is_from_listener or _is_here(client.address)):
                 raise FatalError(
                     "28000", f'connection from host "{client.address}" for user "{user}" rejected: no encryption'
                 )

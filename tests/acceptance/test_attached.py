@@ -49,7 +49,7 @@ def mesh(engine: Engine) -> Iterator[Cluster]:
             made.add()
             (folder / "n2").mkdir(mode=0o711)
             (folder / "n2" / "freecloud.toml").write_text(f"[limits]\nsql_connections_per_role = {ROLE_CONNECTIONS}\n")
-            made.add("--sql", "0.0.0.0:0")  # only then does a node offer TLS
+            made.add("--sql", "0.0.0.0:0")  # this node has the pinned certificate, and the other a temporary one
             wait_until("both nodes see each other", lambda: all(made.alive(node) == 2 for node in made.nodes))
             url = engine.create("shop") + "?sslrootcert=system&channel_binding=require&options=-c%20work_mem%3D7MB"
             attach(made.nodes[0], "pg", f"psql '{url}'\r\n")
@@ -152,6 +152,7 @@ def test_a_role_needs_its_password_and_the_connect_privilege(mesh: Cluster) -> N
     with pytest.raises(psycopg.OperationalError, match='password authentication failed for user "clerk"'):
         connect_as(second, "clerk", "guess")
     with connect_as(first, "clerk") as clerk:
+        assert clerk.pgconn.ssl_in_use
         assert clerk.execute("SELECT user").fetchone() == ("tenant",)
     for name in ("user", "database", "replication"):
         with pytest.raises(psycopg.OperationalError, match=f'unrecognized configuration parameter "{name}"'):

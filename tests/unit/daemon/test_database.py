@@ -173,6 +173,7 @@ async def test_who_comes_from_another_machine_knows_the_node_by_its_certificate(
 async def test_nobody_from_another_machine_speaks_in_clear(tmp_path: Path) -> None:
     accounts = NodeAccounts(StandaloneStore(tmp_path), "a password")
     assert not await accounts.trusts(Client("192.0.2.1", is_encrypted=True), "freecloud")
+    assert not await accounts.trusts(Client("192.0.2.1", is_from_listener=True), "freecloud")
     assert not await accounts.trusts(Client("::ffff:127.0.0.1"), "freecloud")
     for elsewhere in ("192.0.2.1", "fe80::1%eth0", "::ffff:192.0.2.1"):
         with pytest.raises(FatalError, match="no encryption"):

@@ -17,8 +17,9 @@ from query.pgwire.certificates import ServerCertificates
 from query.pgwire.client import PgClient
 from query.pgwire.client_protocol import Columns, Done, Failed, TextRows
 from query.pgwire.limits import WireLimits
+from query.pgwire.login import Client
 from query.pgwire.server import LEAVING_AT_ONCE, Tls
-from tests.unit.query.pgwire.served import PORT, Served, serving
+from tests.unit.query.pgwire.served import PORT, Accounts, Served, serving
 
 
 async def by_psycopg(served: Served, ask: Callable[[psycopg.Connection], Any], **options: Any) -> Any:
@@ -209,6 +210,22 @@ async def from_address(served: Served, source: str) -> trio.SocketStream:
     await sock.bind((source, 0))
     await sock.connect(("127.0.0.1", served.port))
     return trio.SocketStream(sock)
+
+
+async def test_only_a_client_with_the_listeners_address_is_marked_as_such(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seen = {}
+
+    async def trusts(_: Accounts, client: Client, user: str) -> bool:
+        seen[client.address] = client.is_from_listener
+        return True
+
+    monkeypatch.setattr(Accounts, "trusts", trusts)
+    async with serving(tmp_path) as served:
+        for source in ("127.0.0.1", "127.0.0.2"):
+            await guess(served, "alice", "", source)
+    assert seen == {"127.0.0.1": True, "127.0.0.2": False}
 
 
 async def test_who_does_not_log_in_gives_way_to_who_does(tmp_path: Path) -> None:

@@ -21,7 +21,8 @@ from tests.unit.mesh.nodes import make_nodes, running
 from tests.unit.mesh.ways_in import WAYS, is_meant, ways_in
 
 FOR_UNTRUSTED = {"gossip.stream-probe", "untrusted.fetch-orders", "untrusted.fetch-bundle", "gateway.demand"}
-"""An untrusted member may only probe a node, fetch its own orders and sources, and report demand for public apps."""
+FOR_UNTRUSTED |= {"untrusted.fetch-package-lock"}
+"""An untrusted member may only probe a node, fetch its own orders, sources and locks, and report demand for apps."""
 
 TUNNELS_FOR_UNTRUSTED = {"ingress-public", "mesh.join", "mesh.landing", "sql.app"}
 """All that it may open: to a public app, for a joining node, for a relayed link, and to its own apps' database."""

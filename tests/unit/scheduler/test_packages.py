@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import subprocess
 import time
+from types import SimpleNamespace
 
 import msgpack
 import pytest
 
 from daemon.apps.packages.choice import candidates
-from mesh.errors import ManifestError, UpgradeNeeded
+from daemon.apps.packages.locks import FetchLock, Locks, key_prefix
+from mesh.errors import ManifestError, RefusedError, UpgradeNeeded
 from scheduler.agent.replica_files import Built, write_built
 from scheduler.agent.runner import folders_under
 from scheduler.builds import store
@@ -130,3 +132,20 @@ def test_an_environment_is_deleted_a_day_after_its_last_build(tmp_path):
     assert len(list(folders.packages.iterdir())) == 6
     store.discard_unused(folders, {"web"}, ())
     assert {path.name for path in folders.packages.iterdir()} == {"running", "kept", "failed", ".index"}
+
+
+async def test_an_untrusted_node_gets_only_the_locks_of_its_own_replicas():
+    manifest = parse(APP + "versions: {python: 3.13}")
+    locks = {f"{key_prefix(manifest.packages)} linux-64 python": "the lock"}
+    ledger = SimpleNamespace(state=SimpleNamespace(packages=SimpleNamespace(locks=locks)))
+    assigned = {"far": [(SimpleNamespace(replica_id="web-1"), manifest)], "other": []}
+    serve = Locks(ledger, None, assigned.get).serve
+    assert await serve(SimpleNamespace(node_id="far"), FetchLock("web-1", "linux-64", ("go", "python"))) == "the lock"
+    for node_id, *request in [
+        ("other", "web-1", "linux-64", ("python",)),
+        ("far", "web-2", "linux-64", ("python",)),
+        ("far", "web-1", "../linux-64", ("python",)),
+        ("far", "web-1", "linux-64", ("go",)),
+    ]:
+        with pytest.raises(RefusedError):
+            await serve(SimpleNamespace(node_id=node_id), FetchLock(*request))

@@ -51,9 +51,11 @@ export function ReplicasTab({ app }: { app: App }) {
             description={
               app.idle
                 ? "The next request starts one."
-                : app.replicas === 0
-                  ? "Scale the app up to start it."
-                  : "The placement below says why."
+                : app.stopped
+                  ? `Start it with freecloud apps start ${app.name}.`
+                  : app.replicas === 0
+                    ? "Scale the app up to start it."
+                    : "The placement below says why."
             }
           />
         )}

@@ -14,21 +14,21 @@ const REPLICAS_MAX = 1000;
 
 export function ScaleDialog({ app, onClose }: { app: App; onClose: () => void }) {
   const { name } = app;
-  const [typed, setTyped] = useState(String(app.replicas));
+  const before = app.replicas_at_start ?? app.replicas;
+  const [typed, setTyped] = useState(String(before));
   const replicas = Number(typed);
   const isValid = /^\d+$/.test(typed.trim()) && replicas <= REPLICAS_MAX;
-  const step = (by: number) =>
-    setTyped(String(Math.max(0, Math.min(REPLICAS_MAX, isValid ? replicas + by : app.replicas))));
+  const step = (by: number) => setTyped(String(Math.max(0, Math.min(REPLICAS_MAX, isValid ? replicas + by : before))));
   return (
     <ActionDialog
       title={`Scale ${name}`}
-      description={`It is set to ${plural(app.replicas, "replica")}.`}
+      description={`It is set to ${plural(before, "replica")}.`}
       command={command("apps", "scale", name, "--replicas", isValid ? replicas : "N")}
       submitLabel="Scale"
-      canSubmit={isValid && replicas !== app.replicas}
+      canSubmit={isValid && replicas !== before}
       perform={async () => {
         await call(api.POST("/v1/apps/{name}/scale", { params: { path: { name } }, body: { replicas } }));
-        return `${name} is scaling to ${plural(replicas, "replica")}`;
+        return `${name} ${app.stopped ? "is stopped, and will start with" : "is scaling to"} ${plural(replicas, "replica")}`;
       }}
       onClose={onClose}
     >

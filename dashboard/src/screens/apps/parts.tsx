@@ -17,7 +17,8 @@ export function AppStateBadge({ app }: { app: AppSummary }) {
   );
 }
 
-function stateOf({ state, healthy, asleep, replicas, idle }: AppSummary): [string, Tone] {
+function stateOf({ state, healthy, asleep, replicas, idle, stopped }: AppSummary): [string, Tone] {
+  if (stopped) return ["Stopped", "neutral"];
   if (state === "failed") return ["Failed", "danger"];
   if (state === "rolling") return ["Rolling out", "accent"];
   if (idle) return ["Idle", "accent"];

@@ -121,6 +121,16 @@ test("form edits appear in the YAML, and the command asks to save them", async (
   await find(/^Save the settings as app.yaml/);
 });
 
+test("edits are sent with the unedited manifest, so that the node keeps them", async () => {
+  node.check = () => Promise.resolve({ name: "shop", source: ".", replicas: 1, stores_settings: true });
+  const deploy = vi.spyOn(node, "deploy");
+  await open({ "app.yaml": MANIFEST });
+  await userEvent.type(screen.getByLabelText("Memory"), "1Gi");
+  await click("Continue", "Review", "Deploy shop");
+  await find("shop is deployed");
+  expect(deploy).toHaveBeenCalledWith(`${MANIFEST}resources: {memory: 1Gi}\n`, "ours", expect.anything(), MANIFEST);
+});
+
 test("a project that cannot be detected can be given a command", async () => {
   const problem = { type: "", status: 400, code: "detect.unknown", title: "found no app to deploy" };
   node.detect = () => Promise.reject(new ApiError(problem));

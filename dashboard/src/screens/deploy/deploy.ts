@@ -109,7 +109,7 @@ async function followStream(review: Review, bundle: string, progress: Progress, 
   const lostNode = useConnection.getState().node ?? "the node";
   try {
     await atThisNode(signal, async (either) => {
-      for await (const line of node.deploy(review.manifest, bundle, either))
+      for await (const line of node.deploy(review.manifest, bundle, either, review.unedited))
         progress.update(withLine(progress.run, line));
     });
   } catch (error) {

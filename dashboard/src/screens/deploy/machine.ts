@@ -34,11 +34,15 @@ export interface Checked {
   missing: string[];
   present: string[];
   own: string[];
+  /** Whether the node keeps edited values for later deploys. An older one does not. */
+  storesSettings?: boolean;
 }
 
 export interface Review {
   name: string;
   manifest: string;
+  /** The manifest before the user's edits. The node stores the differences, so that later deploys keep them. */
+  unedited?: string;
   selection: Selection;
   plan: Plan;
   existing: App | undefined;

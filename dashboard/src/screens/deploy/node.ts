@@ -9,7 +9,8 @@ export type DetectRequest = paths["/v1/apps/detect"]["post"]["requestBody"]["con
 export const node = {
   detect: (body: DetectRequest) => call(api.POST("/v1/apps/detect", { body })),
   check: (manifest: string) => call(api.POST("/v1/apps/check", { body: { manifest } })),
-  plan: (manifest: string) => call(api.POST("/v1/apps/plan", { body: { manifest } })),
+  plan: (manifest: string, unedited?: string) =>
+    call(api.POST("/v1/apps/plan", { body: { manifest, unedited_manifest: unedited } })),
   secrets: () => call(api.GET("/v1/secrets")),
 
   async findApp(name: string): Promise<App | undefined> {
@@ -32,8 +33,10 @@ export const node = {
   upload: (archive: Blob, onProgress: (bytes: number) => void, signal: AbortSignal) =>
     upload<Bundle>("POST", "/v1/bundles", archive, { onProgress, signal }),
 
-  deploy: (manifest: string, bundle: string, signal: AbortSignal) =>
-    lines<DeployLine>(api.POST("/v1/apps", { body: { manifest, bundle }, parseAs: "stream", signal })),
+  deploy(manifest: string, bundle: string, signal: AbortSignal, unedited?: string) {
+    const body = { manifest, bundle, unedited_manifest: unedited };
+    return lines<DeployLine>(api.POST("/v1/apps", { body, parseAs: "stream", signal }));
+  },
 
   logs: (name: string, count: number) =>
     lines<LogLine>(

@@ -1,7 +1,7 @@
 /** The checks before a deploy. They are those of `freecloud deploy`, and they change nothing. */
 
 import { localError } from "@/api/errors";
-import type { App } from "@/api/schema";
+import type { App, Plan } from "@/api/schema";
 
 import { chooses, DATABASE_URL, redetected, warningsOf } from "./drafts";
 import { type Checked, type Draft, type Review, textOf } from "./machine";
@@ -35,7 +35,7 @@ export function selectFiles({ project, draft, includeEnvFiles, secrets }: Inputs
 
 /** Have the node check the settings, and find out which secrets they need. */
 export async function checkSettings(inputs: Inputs): Promise<{ draft: Draft; checked: Checked }> {
-  const { name } = await node.check(textOf(inputs.draft));
+  const { name, stores_settings: storesSettings } = await node.check(textOf(inputs.draft));
   const draft = await redetected(inputs.project, inputs.draft, {});
   const manifest = readManifest(textOf(draft));
   const { files, isArchive } = await selectFiles(inputs);
@@ -51,7 +51,7 @@ export async function checkSettings(inputs: Inputs): Promise<{ draft: Draft; che
       hint: `To keep its database, turn the built-in one off. To switch, run \`freecloud secrets rm ${DATABASE_URL} --app ${name}\`.`,
     });
   }
-  return { draft, checked };
+  return { draft, checked: { ...checked, storesSettings } };
 }
 
 export async function secretsOf(name: string, text: string): Promise<Checked> {
@@ -65,16 +65,19 @@ export async function secretsOf(name: string, text: string): Promise<Checked> {
 /** Plan the deploy and collect what the user must know before it. */
 export async function makeReview(
   inputs: Inputs,
-  { name, missing }: Checked,
+  { name, missing, storesSettings }: Checked,
 ): Promise<{ draft: Draft; review: Review }> {
   const values = valuesToStore(inputs.secrets, missing).own;
   const draft = await redetected(inputs.project, inputs.draft, values);
   const text = textOf(draft);
+  const marked = (each: string) => (draft.path ? each : withProject(each, inputs.project.id));
+  const manifest = marked(text);
+  const unedited = storesSettings && text !== draft.original ? marked(draft.original) : undefined;
   const [selection, plan, existing, preview] = await Promise.all([
     selectFiles(inputs),
-    node.plan(withoutSecrets(text, missing)),
+    node.plan(withoutSecrets(manifest, missing), unedited),
     node.findApp(name),
-    node.setAppSecrets(name, values, text, { dryRun: true }),
+    node.setAppSecrets(name, values, manifest, { dryRun: true }),
   ]);
   const mainName = draft.detection?.main_app;
   const main = mainName ? await node.findApp(mainName) : undefined;
@@ -82,7 +85,7 @@ export async function makeReview(
   const warnings = [
     ...plan.reasons.filter((reason) => reason.includes("cannot place ")),
     ...warningsOf(draft.detection),
-    ...lossesOf(existing, draft),
+    ...lossesOf(existing, draft, plan),
     ...(chooses(inputs.draft.detection, "database") && !chooses(draft.detection, "database")
       ? [`${name} gets no built-in database, because it has a ${DATABASE_URL} of its own`]
       : []),
@@ -92,23 +95,26 @@ export async function makeReview(
   ];
   const kept = preview.names.filter((each) => !preview.stored.includes(each));
   const secrets = { shared: missing, own: preview.stored, kept };
-  const manifest = draft.path ? text : withProject(text, inputs.project.id);
   const risks = risksOf({ ...inputs, draft }, name, existing, main);
-  return { draft, review: { name, manifest, selection, plan, existing, secrets, warnings, risks } };
+  return { draft, review: { name, manifest, unedited, selection, plan, existing, secrets, warnings, risks } };
 }
 
 /** Name the settings of the running app that a deploy would drop without the user having removed them. */
-function lossesOf(existing: App | undefined, draft: Draft): string[] {
+function lossesOf(existing: App | undefined, draft: Draft, plan: Plan): string[] {
   if (!existing) return [];
   const manifest = readManifest(textOf(draft));
+  // A stored setting may keep what the manifest lacks. An older node reports no changes.
+  const isRemoved = (key: string) =>
+    plan.changes?.some((change) => change.key === key && change.action === "removed") ??
+    isOff(manifest?.value(key) ?? "");
   const losses: string[] = [];
   if (!draft.path && existing.project === null) {
     losses.push(`${existing.name} was deployed from a manifest, and these settings replace all of that manifest's`);
   }
-  if (existing.database && isOff(manifest?.value("database") ?? "")) {
+  if (existing.database && isRemoved("database")) {
     losses.push(`${existing.name} uses the built-in SQL database now, and these settings turn it off`);
   }
-  if (existing.bucket && !manifest?.value("bucket")) {
+  if (existing.bucket && isRemoved("bucket")) {
     losses.push(`${existing.name} has a key for the bucket ${existing.bucket} now, and these settings name no bucket`);
   }
   return losses;

@@ -36,6 +36,11 @@ export function resultOf(outcome: Result["outcome"], text: string, more: Partial
   return { outcome, text, urls: [], warnings: [], log: [], ...more };
 }
 
+/** Return whether the release was made and has not failed. That of a stopped app waits for its start. */
+export function isDeployed(result: Result | undefined): boolean {
+  return result?.outcome === "healthy" || result?.outcome === "stopped";
+}
+
 export function withLine(run: Run, line: DeployLine): Run {
   const output = [...run.output, ...line.output];
   const excess = Math.max(0, output.length - OUTPUT_LINES_MAX);
@@ -77,6 +82,8 @@ export function withApp(run: Run, app: App, submitted: Submitted): Run {
   if (app.release > release) return end("unknown", `another deploy replaced this one with release ${app.release}`);
   if (app.release < release) return end("rolled-back", `${why}; release ${app.release} keeps serving`);
   if (app.state === "failed") return end("failed", why);
+  if (app.stopped)
+    return end("stopped", `the app is stopped, so the release waits for \`freecloud apps start ${app.name}\``);
   const { urls, warnings } = app;
   if (app.state === "stable") return end("healthy", `release ${release} is healthy`, { urls, warnings });
   const healthy = app.placed.filter((replica) => replica.release === release && replica.health === "healthy");

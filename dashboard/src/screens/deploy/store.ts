@@ -23,7 +23,7 @@ import {
 } from "./machine";
 import { node } from "./node";
 import { checkSettings, type Inputs, makeReview, secretsOf, selectFiles } from "./review";
-import { resultOf, type Run } from "./run";
+import { isDeployed, resultOf, type Run } from "./run";
 import type { Choice } from "./source/choice";
 import { openProject } from "./source/project";
 import { readText } from "./source/text";
@@ -118,7 +118,7 @@ export function importEnvFile(path: string): Promise<void> {
 export function planDeploy(): Promise<void> {
   return work(async (state) => {
     const inputs = inputsOf(state);
-    const checked = await secretsOf(state.checked?.name ?? "", textOf(inputs.draft));
+    const checked = { ...state.checked, ...(await secretsOf(state.checked?.name ?? "", textOf(inputs.draft))) };
     // A secret was removed since the user saw the list, so it needs a field.
     if (checked.missing.some((name) => !state.checked?.missing.includes(name))) {
       return { type: "checked", draft: inputs.draft, checked };
@@ -135,7 +135,7 @@ export async function startDeploy(): Promise<void> {
     dispatch({ type: "progress", run });
     if (!run.result || isShown) return;
     const action = { label: "Show", onClick: () => navigate("/deploy") };
-    if (run.result.outcome === "healthy") toast.success(`${name} is deployed`, { action });
+    if (isDeployed(run.result)) toast.success(`${name} is deployed`, { action });
     else toast.error(`The deploy of ${name} did not succeed`, { action });
   };
   running = new AbortController();
@@ -162,7 +162,7 @@ export function enterScreen(target: string | null): () => void {
   requested = target;
   return () => {
     isShown = false;
-    if (useWizard.getState().run?.result?.outcome === "healthy") dispatch({ type: "reset", target: null });
+    if (isDeployed(useWizard.getState().run?.result)) dispatch({ type: "reset", target: null });
   };
 }
 

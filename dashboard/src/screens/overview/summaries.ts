@@ -57,6 +57,7 @@ export function appsSummary(apps: AppSummary[]): Summary {
 }
 
 export function appHealth(app: AppSummary): { label: string; tone: Tone } {
+  if (app.stopped) return { label: "stopped", tone: "neutral" };
   if (app.state === "failed") return { label: "failed", tone: "danger" };
   if (app.state === "rolling") return { label: "deploying", tone: "accent" };
   if (app.idle) return { label: "idle", tone: "accent" };

@@ -17,7 +17,7 @@ import { AppLink, useAppUrls } from "@/screens/apps/parts";
 
 import { needsSaving } from "../commands";
 import { canCancel, type Review } from "../machine";
-import type { Result, Run, Stage } from "../run";
+import { isDeployed, type Result, type Run, type Stage } from "../run";
 import { chooseSettings, dispatch, planDeploy, stopDeploy, useWizard } from "../store";
 import { SaveManifestButton, Warnings } from "./parts";
 
@@ -43,7 +43,7 @@ export function RunStep({ review, run }: { review: Review; run: Run }) {
         </Alert>
       )}
       {result &&
-        (result.outcome === "healthy" ? (
+        (isDeployed(result) ? (
           <Success name={name} run={run} result={result} />
         ) : (
           <Failure name={name} run={run} result={result} />
@@ -112,7 +112,8 @@ function StageIcon({ state }: { state: Result["outcome"] | "waiting" | "active" 
   const size = "mt-0.5 size-4 shrink-0";
   if (state === "waiting") return <Circle aria-label="Waiting" className={cn(size, "text-input")} />;
   if (state === "active") return <LoaderCircle aria-label="Running" className={cn(size, "animate-spin text-accent")} />;
-  if (state === "healthy") return <CircleCheck aria-label="Done" className={cn(size, "text-success")} />;
+  if (state === "healthy" || state === "stopped")
+    return <CircleCheck aria-label="Done" className={cn(size, "text-success")} />;
   if (state === "unknown") return <CircleHelp aria-label="Unknown" className={cn(size, "text-warning")} />;
   return <CircleX aria-label="Failed" className={cn(size, "text-danger")} />;
 }
@@ -131,9 +132,15 @@ function Success({ name, run, result }: OutcomeProps) {
     <Card>
       <CardContent className="flex flex-col gap-4">
         <Alert tone="success" title={`${name} is deployed`}>
-          <p>
-            Release {run.release} is healthy.{!url && " It has no URL; its output is in the logs."}
-          </p>
+          {result.outcome === "stopped" ? (
+            <p>
+              <Sentence text={result.text} />
+            </p>
+          ) : (
+            <p>
+              Release {run.release} is healthy.{!url && " It has no URL; its output is in the logs."}
+            </p>
+          )}
         </Alert>
         {url && (
           <div className="space-y-1">

@@ -18,6 +18,18 @@ from tests.e2e.namespaces import NetworkCluster, network_cluster
 
 MISSING = namespaces.missing()
 
+REJECTS_ITS_FRONT_PAGE = """
+import http.server, os
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(400 if self.path == "/" else 200)
+        self.end_headers()
+        self.wfile.write(b"hello")
+
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
 
 @pytest.fixture
 def mesh() -> Iterator[NetworkCluster]:
@@ -62,8 +74,8 @@ def test_a_mesh_that_began_on_one_machine_takes_in_others_once_it_listens_to_the
 def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: NetworkCluster, tmp_path: Path) -> None:
     server, laptop = mesh.strangers(2)
     address = server.host.address
-    (tmp_path / "index.html").write_text("hello")
-    (tmp_path / "app.yaml").write_text("name: site\nruntime: static\n")
+    (tmp_path / "app.py").write_text(REJECTS_ITS_FRONT_PAGE)
+    (tmp_path / "app.yaml").write_text("name: site\ncommand: python3 app.py\n")
     deploy = ("deploy", str(tmp_path), "--node", f"https://{address}:6780")
 
     assert server.up("--http", "0.0.0.0:6780", "--ingress", "127.0.0.1:8080").status == 0
@@ -81,5 +93,6 @@ def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: Network
     done = laptop.run(*deploy)
     url = f"http://{address}:8080/apps/site/"
     assert (done.out.split("\n")[1:], "loopback" in done.err) == ([f"  {url}", ""], False), done.err
+    assert f"{url} returns 400; if the app checks the Host header, add '{address}'" in done.err
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    assert laptop.host.namespace.call(lambda: opener.open(url, timeout=20).read()) == b"hello"
+    assert laptop.host.namespace.call(lambda: opener.open(f"{url}page", timeout=20).read()) == b"hello"

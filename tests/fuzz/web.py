@@ -106,6 +106,8 @@ class Reading:
             else:
                 self._told += (found, b"")
                 self._in_body = True
+                if isinstance(reader, RequestReader):
+                    reader.limit_body(LIMITS.body_bytes_max // 2, "")  # as the ingress does for an app
 
 
 def _both_ways(raw: bytes, method: str) -> None:
@@ -184,6 +186,7 @@ REQUESTS = (
     b"GET / HTTP/1.1\r\nHost: x\r\nX: a\nb\r\n\r\n",
     b"GET / HTTP/1.1\r\nHost: x\r\nX: a\0b\r\n\r\n",
     b"GET / HTTP/1.1\r\nHost: x\r\n folded\r\n\r\n",
+    b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3000\r\n\r\na",
     b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1, 1\r\n\r\na",
     b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999999999999\r\n\r\na",
     b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",

@@ -9,14 +9,15 @@ from consensus.ledger.records import Release
 from daemon.base.clock import when
 from daemon.documents.apps import ReleaseDetails, Setting, SettingChange
 from daemon.web.auth import Principal
-from scheduler.manifest.manifest import DETECTED, Manifest, decode_manifest
+from scheduler.manifest.manifest import DETECTED, Autoscaling, Manifest, decode_manifest
 from scheduler.manifest.settings import VARIABLE, Change, changes_between, settings_of
 
 
 def setting_documents(state: LedgerState, name: str, principal: Principal) -> list[Setting]:
     """List the settings of the current release."""
     release = state.releases[name, state.apps[name].current]
-    manifest, defaults = decode_manifest(release.manifest), settings_of(Manifest(name, ""))
+    manifest = decode_manifest(release.manifest)
+    defaults = settings_of(Manifest(name, "", autoscale=Autoscaling(min=1, max=0)))  # `max` has no default
     stored = {key for key, value in manifest.stored if value is not None}
     is_detected = DETECTED.search(release.manifest_text)
     settings: list[Setting] = []

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands import app_exec, app_removal, app_settings, autoscaling
+from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, client_of, verb, verbs
 from cli.providers import sites_apps
@@ -87,7 +88,7 @@ def list_apps(options: argparse.Namespace) -> int:
             _state(app),
             str(app["release"]),
             f"{app['healthy']}/{app['replicas']}{output.asleep(app)}{autoscaling.bounds(app)}",
-            _url(app),
+            _url(options, app),
         ]
         for app in answer["apps"]
     ]
@@ -110,8 +111,10 @@ def _replicas(app: AppSummary) -> str:
     return f"{app['healthy']} of {app['replicas']} healthy{output.asleep(app)}"
 
 
-def _url(app: AppSummary) -> str:
-    return app["urls"][0] if app["urls"] else "-"
+def _url(options: argparse.Namespace, app: AppSummary) -> str:
+    if urls := usable_urls(options, app["urls"]):
+        return urls[0]
+    return f"{app['urls'][0]} (only on the node)" if app["urls"] else "-"
 
 
 def show_app(options: argparse.Namespace) -> int:
@@ -133,7 +136,7 @@ def show_app(options: argparse.Namespace) -> int:
             **({"commit": commit} if (commit := app_settings.commit_of(app)) else {}),
             "replicas": _replicas(app),
             **autoscaling.fields(app),
-            "url": _url(app),
+            "url": _url(options, app),
         }
     )
     rows = [

@@ -224,7 +224,8 @@ class Runner:
         assigned = self._assigned()
         plan = decide(assigned, running, self._source.applied())
         for replica_id in plan.stop:
-            self._replicas[replica_id].retire("no longer assigned to this node", drain_s=self._drain_s)
+            drain_s = max(self._drain_s, self._replicas[replica_id].plan.request_timeout_s)
+            self._replicas[replica_id].retire("no longer assigned to this node", drain_s=drain_s)
         for replica_id, replica in self._replicas.items():
             if replica_id in assigned and assigned[replica_id].index > replica.plan.assignment_index:
                 replica.hurry()  # its app was removed and deployed again

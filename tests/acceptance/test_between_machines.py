@@ -86,6 +86,7 @@ def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: Network
     done = laptop.run(*deploy)
     assert (done.status, done.out) == (0, "site release 1 is healthy\n"), done.err
     assert "listens only on loopback" in done.err and "--ingress 0.0.0.0:8080" in done.err
+    assert "(only on the node)" in laptop.run("apps", "list", *deploy[2:]).out
 
     server.signal_daemon(signal.SIGTERM)
     wait_until("the daemon has ended", lambda: server.pid is None)
@@ -94,5 +95,6 @@ def test_a_deploy_from_another_machine_prints_urls_that_work_there(mesh: Network
     url = f"http://{address}:8080/apps/site/"
     assert (done.out.split("\n")[1:], "loopback" in done.err) == ([f"  {url}", ""], False), done.err
     assert f"{url} returns 400; if the app checks the Host header, add '{address}'" in done.err
+    assert url in laptop.run("apps", "show", "site", *deploy[2:]).out
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     assert laptop.host.namespace.call(lambda: opener.open(f"{url}page", timeout=20).read()) == b"hello"

@@ -51,7 +51,7 @@ def follow_rollout(options: argparse.Namespace, client: Client, path: str, reque
         _report(final, streamed, usable_urls(options, final["urls"]))
         for warning in final.get("warnings", ()):  # those of earlier lines are repeated here, or resolved
             output.warn(warning)
-    return 0 if final["outcome"] == "healthy" else 1
+    return 0 if final["outcome"] in ("healthy", "stopped") else 1
 
 
 def _adapt_urls(options: argparse.Namespace, event: DeployLine) -> None:
@@ -74,6 +74,9 @@ def _unseen(log: list[tuple[str, str]], streamed: Sequence[str]) -> list[tuple[s
 
 def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> None:
     """Print the outcome: the app's URLs, or the cause of the failure and then the log lines not shown yet."""
+    if final["outcome"] == "stopped":
+        output.line(final["text"])
+        return
     if final["outcome"] != "healthy":
         output.note(f"freecloud: {final['text']}")
         times = final.get("log_at") or [""] * len(final["log"])

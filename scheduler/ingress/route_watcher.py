@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 import trio
 
+from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.records import App, Assignment, Release
 from gossip.members import MemberState
 from gossip.record import ReplicaReport
@@ -21,7 +22,7 @@ SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 
 
 class RoutingState(Protocol):
-    """The part of the cluster state that routes are built from: apps, assignments and releases."""
+    """The part of the cluster state that routes are built from: apps, assignments, releases and stops."""
 
     @property
     def apps(self) -> Mapping[str, App]: ...
@@ -29,6 +30,8 @@ class RoutingState(Protocol):
     def assignments(self) -> Mapping[str, Assignment]: ...
     @property
     def releases(self) -> Mapping[tuple[str, int], Release]: ...
+    @property
+    def runs(self) -> Runs: ...
 
 
 class WatchedLedger(Protocol):
@@ -108,6 +111,7 @@ class RouteWatcher:
             name: Scaling(app.replicas, manifest.autoscale.max)
             for name, app in state.apps.items()
             if (manifest := manifests.get((name, app.current))) and manifest.autoscale and manifest.kind is AppKind.WEB
+            if not state.runs.is_stopped(name)  # a request neither waits for it nor wakes it
         }
         http = {
             name: manifest.http

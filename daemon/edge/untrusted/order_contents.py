@@ -61,7 +61,9 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
             secrets.append((name, decrypt(name)))
     public = _public_apps(state)
     known = sorted({*(app.name for app in public), *(plan.app for plan in plans)} & state.apps.keys())
-    autoscaled = tuple(app for app in known if _current_manifest(state, app).autoscale is not None)
+    autoscaled = tuple(
+        app for app in known if _current_manifest(state, app).autoscale and not state.runs.is_stopped(app)
+    )
     if (member := state.members.get(node_id)) is None or member.feature_level < AUTOSCALE_LEVEL:
         autoscaled = ()  # an untrusted node may be below the mesh's level, and could read none of these orders
     if member is None or member.feature_level < STOP_LEVEL:

@@ -100,8 +100,7 @@ def test_a_stopped_app_stays_stopped_until_it_is_started(app: App, mesh: Cluster
     status = app.other.status()
     assert status["apps"]["stopped"] == 1 and not [text for text in status["warnings"] if app.name in text]
     assert "it is stopped" in app.apps("restart").err
-    last = json.loads(app.apps("set", "env.MODE=second", "--json").out.splitlines()[-1])
-    assert last["outcome"] == "stopped" and f"apps start {app.name}" in last["text"] and app.placed() == []
+    assert f"apps start {app.name}" in worked(app.apps("set", "env.MODE=second")) and app.placed() == []
     assert "release 2 is healthy" in worked(app.apps("start"))
     app.until_settled(2, 2)
     worked(app.apps("stop"))

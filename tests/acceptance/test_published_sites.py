@@ -120,6 +120,19 @@ def test_an_app_in_the_mesh_and_its_site_are_removed_separately(world, tmp_path:
     assert node.run("apps", "remove", "both", "--provider", "vercel").status == 0
 
 
+def test_a_site_keeps_the_detection_rules_of_its_first_deploy(world, tmp_path: Path) -> None:
+    node, double = world[0], world[1]["vercel"]
+    blueprint = "services: [{type: web, runtime: static, staticPublishPath: out}]"
+    files = {"index.html": "top", "out/index.html": "published", "render.yaml": blueprint}
+    earlier = write(tmp_path / "earlier", files | {"old.yaml": "name: earlier\nruntime: static"})
+    publish(node, f"{earlier}/old.yaml", "vercel")
+    for folder, expected in ((earlier, "top"), (write(tmp_path / "fresh", files), "published")):
+        name = Path(folder).name
+        for flags in (["--name", name], []):
+            assert fetch(double.cloud, publish(node, folder, "vercel", *flags)) == (200, expected)
+        assert node.run("apps", "remove", name, "--provider", "vercel").status == 0
+
+
 @pytest.mark.soak
 def test_only_the_meshs_own_site_is_changed(world, tmp_path: Path) -> None:
     node, double = world[0], world[1]["netlify"]

@@ -59,7 +59,7 @@ def read_app_json(project: Project) -> Service:
 
 def _read_variable(service: Service, name: str, details: dict[str, Any]) -> None:
     value = details.get("value")
-    if details.get("generator") == "secret":
+    if string(details.get("generator")).lower() == "secret":
         service.generated.append(name)
     elif value not in (None, ""):
         service.set(name, value if isinstance(value, str) else json.dumps(value))

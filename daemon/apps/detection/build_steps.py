@@ -35,10 +35,12 @@ _RUNNER = re.compile(
     r"(^|[;&|]\s*|\bexec )(?:python3? -m )?(?:uv|poetry|pipenv) run "
     r"(?:--(?:frozen|locked|no-sync|no-dev|active|package[ =]\S+)? )*+(?!-)([\w./-]+\.py\b)?"
 )
+_ACTIVATION = re.compile(r"(?<![^\s;&])(?:source|\.) (?:\./)?\.?v?env/bin/activate *(?:&&|;|\n) *")
 _PIP = r"(?:uv |python[\d.]* -m )?pip3? install(?: +(?:-U|-q|--upgrade|--quiet|--system|--no-cache-dir))*"
 _REQUIREMENTS = re.compile(rf"{_PIP} +(?:-r *|--requirement[ =])([\w./-]+)(?: +--[\w-]+)*")
 _NEEDLESS = re.compile(
     rf"set +[-+].*|{_PIP}(?: +(?:-U|--upgrade|(?:pip|uv|poetry|pipenv)(?:==\S+)?))+|poetry (config|self|lock) .*|"
+    r"python[\d.]* -m venv \.?v?env|"
     r"uv (cache|venv|python)\b.*|corepack (enable|prepare)\b.*|npm (i|install) (-g|--global) (pnpm|yarn)(@\S+)?|"
     r"curl [^|]*(astral\.sh/uv|install\.python-poetry\.org)[^|]*\|.*"
 )
@@ -55,7 +57,7 @@ class Step(NamedTuple):
 
 def without_runner(command: str) -> str:
     """Remove `uv run` and the like. The app's environment is already active, and those tools are not in it."""
-    command = re.sub(r"(?<![\w/.-])(?:\./)?\.venv/bin/(?!activate)", "", command)
+    command = re.sub(r"(?<![\w/.-])(?:\./)?\.?venv/bin/(?!activate)", "", _ACTIVATION.sub("", command))
     return _RUNNER.sub(lambda found: found[1] + (f"python {found[2]}" if found[2] else ""), command)
 
 
@@ -78,14 +80,15 @@ def sort_steps(draft: Draft, steps: Iterable[Step]) -> tuple[list[Step], list[St
     """Return the steps of the build and those of the release command, without those that `install` does."""
     build: list[Step] = []
     release: list[Step] = []
+    may_move = draft.has_database and "runtime" not in draft.choices
     for step in steps:
+        is_script = re.match(r"python3? (?!\S*manage\.py)\S+\.py", step.text)  # after a migration, it usually adds rows
         if _is_installed(draft, step):
+            if extras := re.search(r"--(all-)?(extras?|groups?|with)\b.*|-E .*", step.text):
+                draft.warnings.append(f"`install` leaves out the optional packages of `{extras[0][:100]}`")
             if re.search(r"^npm .*--(legacy-peer-deps|force)\b", step.text):
                 draft.extend("env", {"NPM_CONFIG_LEGACY_PEER_DEPS": "true"}, "the build ignores npm's peer conflicts")
-        elif draft.has_database and (
-            _needs_database(step.text)
-            or (release and re.match(r"python3? \S+\.py", step.text) and "manage.py" not in step.text)
-        ):
+        elif may_move and (_needs_database(step.text) or (release and is_script)):
             release.append(step)
         else:
             build.append(Step(step.folder, re.sub(r"^uv pip install( --system)?", "pip install", step.text)))
@@ -108,7 +111,7 @@ def joined(steps: Iterable[Step], folder: str = ".") -> str:
 def _split(start: str, command: str) -> list[Step]:
     """Split at `&&`, `;` and line ends. A command with control flow stays whole."""
     parts: list[list[str]] = [[]]
-    for token in _TOKEN.findall(command.replace("\\\n", " ")):
+    for token in _TOKEN.findall(_ACTIVATION.sub("", command).replace("\\\n", " ")):
         if token in ("&&", ";", "\n"):
             parts.append([])
         elif not (token.startswith("#") and len(token) > 1) and (token != "#" or "".join(parts[-1][-1:]).strip()):

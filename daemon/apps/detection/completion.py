@@ -13,7 +13,7 @@ from daemon.apps.detection.languages import COMMANDS
 from daemon.apps.detection.platform_settings import read_platform_variables
 from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import workspace_members
-from daemon.apps.detection.service import Service, apply_commands, apply_variables
+from daemon.apps.detection.service import Service, apply_commands, apply_health_path, apply_variables
 from daemon.apps.detection.sources import read_sources
 from daemon.apps.detection.versions import choose_version
 
@@ -46,7 +46,9 @@ def complete(
         draft.rewrite(key, lambda command: node_app.with_available_tools(installed, command))
     add_setup(draft, inner.prefix.rstrip("/") or ".")
     if "runtime" not in draft.choices:
-        read_platform_variables(draft, service, read_sources(inner, draft.language))
+        sources = read_sources(inner, draft.language)
+        read_platform_variables(draft, service, sources)
+        apply_health_path(draft, service, sources)
         if service.file and draft.pairs("resources").get("memory") == "256Mi":
             draft.reserve("512Mi", f"the platform of {service.file} gives an app as much")
     apply_variables(draft, service, secrets)
@@ -61,20 +63,15 @@ def complete(
 def add_setup(draft: Draft, folder: str = ".") -> None:
     """Start the build with the commands that install what `install:` does not, and name the packages left out."""
     for command, reason in draft.setup:
+        step = str(command) if folder == "." else f"({joined([Step(folder, str(command))])})"
         if not (build := draft.text("build")):
-            draft.choose("build", joined([Step(folder, str(command))]) if "pipenv" in str(command) else command, reason)
+            draft.choose("build", step, reason)
         elif str(command) not in build:
-            command = (
-                f"({joined([Step(folder, str(command))])})" if "pipenv" in str(command) and folder != "." else command
-            )
-            draft.choose("build", f"{command} && {build}", f"{reason}; {draft.choices['build'].reason}")
+            draft.choose("build", f"{step} && {build}", f"{reason}; {draft.choices['build'].reason}")
     for other, chosen in draft.other_files.items():
         if not COMMANDS[{"package.json": "nodejs", "go.mod": "go"}.get(other, "python")].search(draft.text("build")):
-            why = (
-                f"`install:` names one file and {chosen} was chosen"
-                if "install" in draft.choices
-                else f"this is {draft.summary}"
-            )
+            why = f"`install:` names one file and {chosen} was chosen"
+            why = why if draft.language in ("python", "nodejs") else f"this is {draft.summary}"
             draft.warnings.append(f"the packages of {other} are not installed, because {why}")
 
 

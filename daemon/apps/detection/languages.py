@@ -64,6 +64,8 @@ def by_language(
     )
     if starter and not may_start and not project.first(*PROCFILES) and service.language in ("ruby", "rust"):
         raise UsageError("cannot tell how to build the app", hint=advice.rstrip("; "), code="detect.unknown")
+    if service.language == "docker" and not starter:
+        advice = f"the Dockerfile that {service.file} names cannot be used; "
     draft = _first_runnable(inner, empty, languages, advice)
     if draft.given_command:
         draft.choose("command", draft.given_command, service.command_place)
@@ -123,7 +125,7 @@ def _first_runnable(project: Project, draft: Draft, languages: list[Language], a
     raise UsageError(
         "cannot tell how to start the app",
         why="looked for " + "; ".join(["a Procfile with a `web:` line", *(one.looked_for for one in languages)]),
-        hint=f"{advice}{'otherwise ' * bool(advice)}write a Procfile with `web: COMMAND` (it must listen on $PORT) or "
+        hint=f"{advice}{'or ' * ('init' in advice)}write a Procfile with `web: COMMAND` (it must listen on $PORT) or "
         "`worker: COMMAND`; for a static site, write an app.yaml with `name:`, `runtime: static` and `root:`",
         code="detect.unknown",
     )

@@ -19,6 +19,9 @@ _DJANGO_KEY = re.compile(rf"^[ \t]*+SECRET_KEY{_FROM_ENVIRONMENT}", re.MULTILINE
 _FLASK_KEY = re.compile(
     rf"""(?:^[ \t]*+SECRET_KEY|\bapp\.secret_key|\bconfig\[["']SECRET_KEY["']\]){_FROM_ENVIRONMENT}""", re.M
 )
+_HOSTS = re.compile(
+    r"""^[ \t]*+ALLOWED_HOSTS *=[^\]]{0,200}?[(\[]\s*+["']([A-Z_]{0,40}HOSTS?)["'](.{0,200})""", re.MULTILINE
+)
 _OWN_KEY = re.compile(r"(FLASK_|APP_|SESSION_)?SECRET(_KEY)?|FLASK_(SESSION_)?KEY")
 _TESTS_RENDER = re.compile(r"""["']RENDER["']|\benv\.RENDER\b""")
 
@@ -52,8 +55,28 @@ def read_platform_variables(draft: Draft, service: Service, sources: Mapping[str
         draft.extend("env", {"RENDER": "true"}, "apps test RENDER to turn their debug mode off")
     if RENDER_HOST in code and RENDER_HOST not in service.generated:
         service.own_host.append(RENDER_HOST)
+    if hosts := _HOSTS.search(code):
+        _allow_own_host(draft, service, hosts[1], hosts[2])
     if RENDER_URL in code and RENDER_URL not in draft.pairs("env"):
         service.missing.append(RENDER_URL)
+
+
+def _allow_own_host(draft: Draft, service: Service, variable: str, rest: str) -> None:
+    """Add the app's host name to the variable from which Django's ALLOWED_HOSTS is read, unless it is allowed.
+
+    Args:
+        rest: The end of that line of the settings, with the default value and the separator.
+    """
+    given = draft.pairs("env").get(variable)
+    if re.search(r"\*|(?<!\w)\.localhost", rest if given is None else given) or RENDER_HOST in service.own_host:
+        return
+    if given is None:
+        service.own_host.append(variable)
+        service.missing = [name for name in service.missing if name != variable]
+    else:
+        separator = " " if re.search(r"""\.split\((["'] ["'])?\)""", rest) else ","
+        hosts = separator.join(filter(None, [given, f"{draft.text('name')}.localhost"]))
+        draft.choose("env", draft.pairs("env") | {variable: hosts}, draft.choices["env"].reason)
 
 
 def _generate(draft: Draft, name: str, framework: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from daemon.apps.detection.build_steps import MIGRATION, Step, joined, sort_steps
 from daemon.apps.detection.project import Draft
@@ -93,8 +93,20 @@ def apply_commands(draft: Draft, service: Service) -> None:
         if (earlier := draft.text("release_command")) and not MIGRATION.search(joined(release)):
             release.insert(0, Step(".", f"({earlier})" if earlier.startswith("cd ") else earlier))
         draft.choose("release_command", joined(release), why)
-    if service.health_path and not service.is_worker and "runtime" not in draft.choices:
+
+
+def apply_health_path(draft: Draft, service: Service, sources: Mapping[str, str]) -> None:
+    """Use the health path unless the source does not seem to serve it, because a 404 would fail the deploy."""
+    word = service.health_path.partition("?")[0].strip("/").rpartition("/")[2]
+    if not service.health_path or service.is_worker:
+        return
+    route = re.compile(rf"""[/"'^]{re.escape(word)}/?["'`$]""")
+    if not word or not sources or any(f"/{word}/" in path or route.search(text) for path, text in sources.items()):
         draft.choose("health", {"path": service.health_path, "timeout": "5s"}, f"from {service.file}")
+    else:
+        service.left_out.append(
+            f"healthCheckPath (found no route for {service.health_path}; use `health:` in app.yaml)"
+        )
 
 
 def apply_variables(draft: Draft, service: Service, known: Collection[str]) -> None:

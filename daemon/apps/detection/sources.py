@@ -17,8 +17,10 @@ _NOT_THE_SERVER = re.compile(
     r"dist|build|vendor|client|frontend|components)/|(test_\w*|tests|conftest|setup|seed\w*|gulpfile)\.)|"
     r"[._](test|spec|min|d|config)\.\w+$"
 )
-_TELLING = re.compile(r"settings|config|database|\bdb\b|_db\b|\bdb_|sqlite|stor(e|age)|upload|multer|knexfile")
-_USUAL = re.compile(r"\b(app|main|server|index|application|api|models?|routes?|routers|views|__init__|extensions)\b")
+_TELLING = re.compile(r"settings|config|database|\bdb\b|_db\b|\bdb_|sqlite|stor(e|age)|upload|multer|knexfile|health")
+_USUAL = re.compile(
+    r"\b(app|main|server|index|application|api|models?|routes?|routers|urls|views|__init__|extensions)\b"
+)
 
 
 def read_sources(project: Project, language: str) -> dict[str, str]:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from daemon.apps.detection.config_files import at, read_json, read_toml, string, table
 from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import read_packages, workspace_members
 from daemon.apps.detection.version_syntax import at_least, go_range, node_range, overlaps, python_pin, python_range
+from mesh.errors import UsageError
 from scheduler.manifest.version_ranges import parse_version
 
 TITLES = {"python": "Python", "nodejs": "Node.js", "go": "Go"}
@@ -60,9 +62,8 @@ def choose_version(folders: Sequence[Project], draft: Draft, language: str, give
         folders: The app's folder, then the project's if that is another.
         given: The versions that render.yaml or app.json set, by language.
     """
-    wishes = [given[language]] if language in given else []
-    wishes += [wish for project in folders for wish in _pins(project, language)]
-    wanted, reason = _first_usable(iter(wishes), draft, language)
+    pins = chain([given[language]] if language in given else [], *(_pins(project, language) for project in folders))
+    wanted, reason = _first_usable(pins, draft, language)
     allowed, place = _first_usable(_ranges(folders[0], language), draft, language)
     if wanted and allowed and not overlaps(wanted, allowed):
         draft.warnings.append(
@@ -86,12 +87,16 @@ def names_version(draft: Draft) -> bool:
 
 
 def _first_usable(wishes: Iterator[Wish], draft: Draft, language: str) -> tuple[str, str]:
-    for text, place, translate in wishes:
-        try:
-            if text:
+    try:
+        for text, place, translate in (wish for wish in wishes if wish.text):
+            try:
                 return translate(text), place
-        except ValueError:
-            draft.warnings.append(f"ignoring {text[:60]!r} in {place}, which is not a version of {TITLES[language]}")
+            except ValueError:
+                draft.warnings.append(
+                    f"ignoring {text[:60]!r} in {place}, which is not a version of {TITLES[language]}"
+                )
+    except UsageError as error:  # the install may not need that file
+        draft.warnings.append(f"cannot look for a version of {TITLES[language]} in {error.what}")
     return "", ""
 
 

@@ -113,6 +113,7 @@ def test_a_django_blueprint_runs_in_production_and_migrates_in_the_release_comma
             ("requirements.txt", "pip install pillow", "alembic upgrade head"),
         ),
         (PYTHON, "echo 'a && b' && (make; make x)", ("requirements.txt", "echo 'a && b' && (make; make x)", "")),
+        (PYTHON, "python -m venv venv && . venv/bin/activate && make", ("requirements.txt", "make", "")),
         (PYTHON, "a || true; b", ("requirements.txt", "{ a || true; } && b", "")),
         (
             pyproject("gunicorn"),
@@ -161,6 +162,12 @@ def test_a_script_with_control_flow_runs_without_its_migration(tmp_path):
 def test_a_start_command_listens_on_the_given_port(command, expected):
     found = manifest({**PYTHON, "src/a.py": "", **blueprint(startCommand=command)})
     assert (found.command, found.install) == (expected, "requirements.txt")
+
+
+@pytest.mark.parametrize(("route", "path"), [("/healthz", "/api/healthz"), ("/other", "")])
+def test_a_health_path_is_used_if_the_app_seems_to_serve_it(route, path):
+    files = {**PYTHON, "app.py": f"@api.get('{route}')", **blueprint(healthCheckPath="/api/healthz")}
+    assert (manifest(files).health.path, "healthCheckPath" in warnings(files)) == (path, not path)
 
 
 def test_a_docker_service_gives_its_variables_and_an_own_url_rules_out_the_database():
@@ -216,6 +223,21 @@ def test_app_json_gives_variables_secrets_and_the_database():
     for part in ("no value for STRIPE;", "add-on heroku-redis", "exec my-shop -- sh -c 'python seed.py'", "ffmpeg"):
         assert part in warnings(files)
     assert warnings({**files, "app.json": '{"expo": {}} // not for Heroku'}) == ""
+
+
+@pytest.mark.parametrize(
+    ("setting", "given", "expected"),
+    [
+        ("env.list('HOSTS', default=[])", None, "my-shop.localhost"),
+        ("os.getenv('HOSTS', '*').split(',')", None, None),
+        ("os.environ['HOSTS'].split(',')", "a.example.test", "a.example.test,my-shop.localhost"),
+        ("os.environ.get('HOSTS').split(' ')", "a.example.test", "a.example.test my-shop.localhost"),
+    ],
+)
+def test_allowed_hosts_from_a_variable_gets_the_apps_host(setting, given, expected):
+    files = {**DJANGO, "requirements.txt": "django", "site_/settings.py": f"ALLOWED_HOSTS = {setting}"}
+    files |= blueprint(envVars=[{"key": "HOSTS", "value": given}]) if given else {}
+    assert dict(manifest(files).env).get("HOSTS") == expected
 
 
 @pytest.mark.parametrize("redirects", [False, True])

@@ -112,6 +112,8 @@ def test_an_unusable_or_contradicted_version_gets_a_warning():
     assert versions(files) == {"python": ">=3.12"}
     assert "ignoring 'my-venv' in .python-version" in warnings(files)
     assert "runtime.txt asks for Python 3.9, but requires-python in pyproject.toml needs >=3.12" in warnings(files)
+    files = {**PYTHON, "requirements.txt": "flask", "pyproject.toml": "requires-python = >=3.12"}
+    assert "pyproject.toml:1: invalid TOML" in warnings(files)
 
 
 def test_uv_installs_a_locked_project_and_its_workspace():

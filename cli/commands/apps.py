@@ -6,7 +6,7 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands import app_exec, app_removal, app_settings, autoscaling
+from cli.commands import app_exec, app_packages, app_removal, app_settings, autoscaling
 from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, client_of, verb, verbs
@@ -45,6 +45,9 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     app_settings.configure_unset(_named(place, "unset", summary, app_settings.unset_settings, example))
     summary = "list an app's releases with their commits and changes"
     _named(place, "releases", summary, app_settings.list_releases, "freecloud apps releases web")
+    _named(
+        place, "packages", "list an app's packages from conda-forge", app_packages.run, "freecloud apps packages web"
+    )
     _named(place, "stop", "stop an app's replicas and cron jobs", stop_app, "freecloud apps stop web")
     _named(place, "start", "start a stopped app", start_app, "freecloud apps start web")
     _named(place, "why", "explain the placement of an app's replicas", why_app, "freecloud apps why web")

@@ -169,6 +169,7 @@ COMMANDS = (
     "apps set web env.MODE=live",
     "apps unset web env.MODE",
     "apps releases web",
+    "apps packages web",
     "apps stop web",
     "apps start web",
     "domains add web.example.com --app web",
@@ -521,6 +522,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     assert ask("POST", "/v1/apps/web/settings", {"set": {"env.MODE": "live"}})["outcome"] == "stopped"
     ask("GET", "/v1/apps/web")
     assert ask("POST", "/v1/apps/web/start")["outcome"] == "healthy"
+    assert ask("GET", "/v1/apps/web/packages")["locks"] == []
     assert ask("GET", "/v1/apps/web/releases")["releases"][0]["changes"]
     assert ask("GET", "/v1/apps/web/runs")["runs"]
     ask("POST", "/v1/domains", {"name": "web.example.com", "app": "web"})

@@ -20,7 +20,7 @@ from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket,
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import archives, backup_homes, deploy_homes, homes, s3_homes, sql_homes
+from tests.tools import archives, backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes
 from tests.tools.backup_homes import APP, run
 from tests.tools.schema_check import misfits_printed
 
@@ -127,3 +127,5 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
     check_apps(node)
     if homes.level_of(fixture) >= deploy_homes.PENDING_LEVEL:
         deploy_homes.check_pending_secrets(node)
+    if homes.level_of(fixture) >= package_homes.PACKAGES_LEVEL:
+        package_homes.check_packages(node)

@@ -126,6 +126,10 @@ def has_pending_secrets(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= deploy_homes.PENDING_LEVEL
 
 
+def has_packages(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= package_homes.PACKAGES_LEVEL
+
+
 def has_backups(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= backup_homes.BACKUP_LEVEL
 
@@ -343,6 +347,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     if has_pending_secrets(fixture):
         apps.append(deploy_homes.APP)
         assert decode_manifest(state.releases[deploy_homes.APP, 1].manifest).stop.grace_s == 7
+    apps += [package_homes.APP] * has_packages(fixture)
     assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
@@ -475,6 +480,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         backup_homes.check_backups(node)
     if has_pending_secrets(fixture):
         deploy_homes.check_pending_secrets(node)
+    if has_packages(fixture):
+        package_homes.check_packages(node)
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

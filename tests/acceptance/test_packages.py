@@ -108,6 +108,7 @@ def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel, me
     wait_until("the new version responds", lambda: page(node, "web").startswith("pinned 1.1 "))
     ok(node, "apps", "rollback", "web")
     wait_until("the old version responds", lambda: page(node, "web").startswith("pinned 1.0 "))
+    assert ok(node, "apps", "packages", "web").split()[-3:] == ["pinned", "1.0", "0"]
 
     archive = str(mesh.folder / "mesh.backup")
     node.environment["FREECLOUD_BACKUP_PASSPHRASE"] = "correct horse battery"

@@ -21,6 +21,7 @@ from tests.earlier import ROOT, unpack
 from tests.tools import backup_homes, homes
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
+from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.s3_homes import use_s3
 from tests.tools.sql_homes import use_sql_objects
 
@@ -96,11 +97,14 @@ def make(commit: str) -> Path:
         with (
             homes.with_providers(node, level, "level", folder),
             homes.with_authority(node, level, folder),
+            with_mirror(node, level),
             homes.running(node),
         ):
             fill(node, folder)
             if level >= PENDING_LEVEL:
                 use_pending_secrets(node, folder)
+            if level >= PACKAGES_LEVEL:
+                use_packages(node, folder)
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"

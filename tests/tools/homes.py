@@ -47,6 +47,7 @@ from tests.providers.render import RenderDouble
 from tests.providers.vercel import VercelDouble
 from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
+from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
 
@@ -254,6 +255,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_s3(node, folder)
     if level >= PENDING_LEVEL and kind == "level":
         use_pending_secrets(node, folder)
+    if level >= PACKAGES_LEVEL and kind == "level":
+        use_packages(node, folder)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")
@@ -448,6 +451,7 @@ def make(commit: str, kind: str = "level") -> Path:
             with (
                 with_providers(node, int(level), kind, folder),
                 with_authority(node, int(level), folder),
+                with_mirror(node, int(level)),
                 ExitStack() as sessions,
                 running(node),
             ):

@@ -18,7 +18,7 @@ from cli.project.deployed_app import (
     namesake_warnings,
     own_secrets,
 )
-from cli.project.detection import chooses, detect_folder, folder_name, report
+from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
 from cli.project.identity import with_project
 from daemon.apps.detection.rules import app_names, rules_of
 from daemon.client import Client
@@ -32,7 +32,8 @@ def detected_manifest(options: argparse.Namespace, client: Client, folder: Path,
     """Choose a manifest for the folder and report the choice."""
     name, process = options.name or "", options.process or ""
     names = app_names(folder_name(folder), name, process)
-    known, newest = next(filter(None, (find_app(client, one) for one in names)), None), mesh_rules(client)
+    with project_errors_first(folder, name, process):
+        known, newest = next(filter(None, (find_app(client, one) for one in names)), None), mesh_rules(client)
     detect = partial(
         detect_folder,
         folder,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from cli import output
@@ -13,7 +14,7 @@ from daemon.apps.detection.detect import detect
 from daemon.apps.detection.languages import MORE_MARKERS
 from daemon.apps.detection.project import MARKERS, RULES, TEXT_BYTES_MAX, Project, TextsNeeded
 from daemon.documents.detection import Detection
-from mesh.errors import UsageError
+from mesh.errors import UnavailableError, UsageError
 
 CODE = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".cts", ".go", ".sh", ".lock", ".prisma")
 
@@ -59,6 +60,16 @@ def detect_folder(
         if not found["wanted"]:
             return found
         texts.update({path: _read(folder / path, is_needed=_is_needed(path, rules)) for path in found["wanted"]})
+
+
+@contextmanager
+def project_errors_first(folder: Path, name: str = "", process: str = "") -> Iterator[None]:
+    """If the node that chooses the rules cannot be reached, report a folder that cannot be deployed instead."""
+    try:
+        yield
+    except UnavailableError:
+        detect_folder(folder, name=name, process=process)
+        raise
 
 
 def manifest_advice(text: str, path: Path, source: Path, secrets: Collection[str]) -> list[str]:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.options import client_of
 from cli.project.deployed_app import mesh_rules, own_secrets
-from cli.project.detection import chooses, detect_folder, folder_name, report
+from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
 from cli.project.identity import project_ids
 from cli.providers import sites_files
 from cli.providers.connect import Connector
@@ -102,7 +102,8 @@ def _static_app(options: argparse.Namespace, project: Project, provider: Provide
     rules = 0
     text, why = project.manifest, f"{project.manifest_path} does not have `runtime: static`"
     if text is None:
-        rules, newest = _site_rules(options, project.folder, provider)
+        with project_errors_first(project.folder, options.name or ""):
+            rules, newest = _site_rules(options, project.folder, provider)
         found = detect_folder(project.folder, name=options.name or "", database=False, rules=rules, newest_rules=newest)
         text, why = found["manifest"] or "", f"this is {found['summary']}"
         found["choices"] = [choice for choice in found["choices"] if choice["key"] not in ("resources", "versions")]

@@ -152,7 +152,7 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
         draft.choose("name", check_name(name), "as requested")
     else:
         draft.choose("name", name_from(folder, chosen if chosen != main else ""), "from the folder's name")
-    if service.is_worker:
+    if service.is_worker and "runtime" not in draft.choices:
         draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
     if chosen == main and "release" in commands and service.language != "static":
         draft.choose("release_command", commands["release"], f"release in {procfile}")

@@ -51,7 +51,7 @@ def read_platform_variables(draft: Draft, service: Service, sources: Mapping[str
     code = "\n".join(sources.values())
     if "flask" in code and (key := _FLASK_KEY.search(code)) and _OWN_KEY.fullmatch(key[1]):
         _generate(draft, key[1], "Flask")
-    if (service.file.startswith("render") or _TESTS_RENDER.search(code)) and "RENDER" not in service.generated:
+    if service.file.startswith("render") or _TESTS_RENDER.search(code):
         draft.extend("env", {"RENDER": "true"}, "apps test RENDER to turn their debug mode off")
     if RENDER_HOST in code and RENDER_HOST not in service.generated:
         service.own_host.append(RENDER_HOST)

@@ -140,6 +140,7 @@ class Draft:
         old = self.choices.get(key)
         value: Value = list(dict.fromkeys([*self.names(key), *more]))
         if isinstance(more, dict):
+            more = {name: text for name, text in more.items() if name not in self.names("generated_secrets")}
             value = {name: (more | self.pairs(key))[name] for name in (*self.pairs(key), *more)}
         if value and (old is None or old.value != value):
             self.choose(key, value, reason if old is None else f"{old.reason}; {reason}")

@@ -80,7 +80,7 @@ class Blueprint:
         entry, service = self.apps[process], Service(self.file)
         runtime = _runtime(entry)
         service.language = LANGUAGES.get(runtime, runtime)
-        service.is_worker = _type(entry) == "worker"
+        service.is_worker = _type(entry) == "worker" and runtime != "static"
         service.folder = self._folder(".", string(entry.get("rootDir")).strip("/"), "rootDir")
         if not any(path.startswith(f"{service.folder}/") for path in self._project.all_paths) and service.folder != ".":
             why = f"rootDir of service {_name(entry)} in {self.file} names it"
@@ -157,7 +157,7 @@ class Blueprint:
                 service.generated.append(name)
             elif part and database in ("", _name(source)):
                 service.from_database[name], service.has_database, database = part, True, _name(source)
-            elif is_host and _name(other) == _name(entry):
+            elif is_host and name != URL and _name(other) == _name(entry):
                 service.own_host.append(name)
             elif isinstance(value := variable.get("value"), str):
                 service.set(name, value)

@@ -170,6 +170,14 @@ def test_a_health_path_is_used_if_the_app_seems_to_serve_it(route, path):
     assert (manifest(files).health.path, "healthCheckPath" in warnings(files)) == (path, not path)
 
 
+def test_a_variable_that_the_project_generates_gets_no_detected_value():
+    files = blueprint(envVars=[{"key": "RENDER", "generateValue": True}, {"key": "PYTHONPATH", "generateValue": True}])
+    found = manifest(
+        {**PYTHON, **files, "src/app.py": FLASK, "render.yaml": files["render.yaml"].replace("gunicorn app:app", "")}
+    )
+    assert (found.env, found.generated_secrets) == ((), ("RENDER", "PYTHONPATH"))
+
+
 def test_a_docker_service_gives_its_variables_and_an_own_url_rules_out_the_database():
     variables = [{"key": "DATABASE_URL", "value": "postgres://me:hunter2@db.example.test/x"}]
     files = {"requirements.txt": "gunicorn\npsycopg", "app.py": FLASK, **blueprint(runtime="docker", envVars=variables)}

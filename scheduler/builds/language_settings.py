@@ -6,6 +6,7 @@ neither. Only apps with `packages` or `versions` get these settings: other build
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 
@@ -37,6 +38,9 @@ def configure_languages(workspace: Workspace) -> None:
     if is_packaged("ruby"):
         workspace.defaults |= {"BUNDLE_USER_CACHE": str(cache / "bundler"), "GEM_SPEC_CACHE": str(cache / "gems")}
         workspace.export({"GEM_HOME": str(source / ".gem")})
+        # The package's own gemrc makes `gem install` write to the read-only environment.
+        gemrc = workspace.write_temporary("gemrc", f"gemhome: {json.dumps(str(source / '.gem'))}\n")
+        workspace.defaults["GEMRC"] = str(gemrc)
         workspace.source_programs.append(".gem/bin")
     if is_packaged("php"):
         workspace.defaults["COMPOSER_CACHE_DIR"] = str(cache / "composer")

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import http.client
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -116,7 +117,8 @@ def deploy_twice(project: Project, keys: str = "") -> tuple[float, float]:
         done = node.run("init", str(source))
         if done.status != 0:
             raise NotMeasuredError(done.err.strip())
-        append(source / "app.yaml", f"replicas: {NODES}\n{keys}")
+        written = re.sub(r"(?m)^versions:.*\n( .*\n)*", "", (source / "app.yaml").read_text())  # `keys` decide that
+        (source / "app.yaml").write_text(f"{written}replicas: {NODES}\n{keys}")
         cold_s = deploy(node, source / "app.yaml")
         append(source / project.changed_file, project.changed_line)
         return cold_s, deploy(node, source / "app.yaml")

@@ -108,8 +108,9 @@ class Builder:
         on_stage(INSTALLING)
         log = log_path(self._folders.logs, plan.app, plan.replica_id)
         async with self._using(plan.app):
-            await self._join_early(plan, log)
-            inputs = await self._inputs(plan, log)
+            is_logged = await self._join_early(plan, log)  # then the lines about the runtime are not repeated
+            inputs = await self._inputs(plan, AppBuilds(self._folders, plan.app).early_log if is_logged else log)
+            inputs.log = log
             built = await self._result(plan, inputs.key) or await self._build_once(plan, inputs, fetch, on_stage)
             await trio.to_thread.run_sync(self._copy, plan, built, folder)
             return built
@@ -142,14 +143,17 @@ class Builder:
 
         nursery.start_soon(run)
 
-    async def _join_early(self, plan: ReplicaPlan, path: Path) -> None:
-        """Wait for the release's early build, and copy its output. One that has already failed is ignored."""
+    async def _join_early(self, plan: ReplicaPlan, path: Path) -> bool:
+        """Wait for the release's early build and copy its output; return whether it made a result.
+
+        One that has already failed is ignored.
+        """
         early = self._early.get(plan.app)
         if early is None or early.is_joined or (early.release, early.bundle) != (plan.release, plan.bundle):
-            return
+            return False
         early.is_joined = True
         if early.done.is_set() and not early.is_built:
-            return
+            return False
         from scheduler.builds.output import BuildLog
 
         output, position, is_done = AppBuilds(self._folders, plan.app).early_log, LogPosition(0, 0), False
@@ -162,6 +166,7 @@ class Builder:
                     position = await trio.to_thread.run_sync(log.relay_file, output, position)
         if isinstance(early.error, FailedError) and early.error.stable_code == BUILD_FAILED:
             raise early.error
+        return early.is_built
 
     @asynccontextmanager
     async def _using(self, app: str) -> AsyncIterator[None]:

@@ -81,6 +81,7 @@ class BuildLog(RotatedLog):
                 self.note(record.text)
             return
         text = self.masked(_TERMINAL_CODES.sub("", record.text).rstrip("\r").rpartition("\r")[2])
+        text = text.replace("\u2009", " ")  # pnpm pads its error codes with thin spaces, which would be shown escaped
         if "is ignored: it is neither a file nor a directory" in text:
             return  # pip says this for every package that a local extra index lacks
         self.recent.append(text)

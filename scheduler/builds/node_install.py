@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import posixpath
 import re
 import shutil
 from collections.abc import Mapping
@@ -57,6 +58,20 @@ async def install_node(workspace: Workspace) -> None:
         workspace.log.note(f"this node's {project.manager} cannot install the project")
         await _fetch_manager(workspace, project, project.manager)
         await _install(workspace, project)
+
+
+async def fetch_build_managers(workspace: Workspace) -> None:
+    """Fetch the package manager of a build that installs Node.js packages itself, as in `cd web && pnpm install`."""
+    build = workspace.plan.build
+    found = re.search(rf"(?:\bcd +([\w./-]+) *(?:&&|;|\n)\s*|^|[\n;&|(]\s*)(?:{'|'.join(MANAGERS)})(?= |$)", build)
+    if found is None or not workspace.has_program("npm"):
+        return
+    name = posixpath.join(found[1] or ".", "package.json")
+    try:
+        project = await trio.to_thread.run_sync(read_node_project, workspace.source, name)
+    except FailedError:
+        return  # the build may create the file, and otherwise reports it
+    await _fetch_other_managers(workspace, project)
 
 
 async def _fetch_manager(workspace: Workspace, project: NodeProject, manager: str) -> None:

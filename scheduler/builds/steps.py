@@ -12,7 +12,7 @@ from scheduler.agent.disk_watch import measure
 from scheduler.agent.replica_files import SOURCE, Built, python_variables, write_built
 from scheduler.builds.fetched_tools import seal_shared_folder
 from scheduler.builds.language_settings import configure_languages
-from scheduler.builds.node_install import install_node
+from scheduler.builds.node_install import fetch_build_managers, install_node
 from scheduler.builds.python_install import (
     USES_PIP,
     USES_UV,
@@ -52,6 +52,8 @@ async def run_steps(workspace: Workspace, key: str) -> Built:
             python = await install_python(workspace, "" if plan.installs_node else plan.install, key, with_pip=with_pip)
         if plan.installs_node:
             await install_node(workspace)
+        else:
+            await fetch_build_managers(workspace)
         if plan.build:
             await _run_build(workspace, python, key)
         return await trio.to_thread.run_sync(_finish, workspace, python, key, before)

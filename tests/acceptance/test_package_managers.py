@@ -111,6 +111,17 @@ def test_the_projects_manager_is_downloaded(node, tmp_path: Path, declared: str,
 
 
 @pytest.mark.soak
+def test_a_build_that_installs_for_itself_gets_its_manager(node, tmp_path: Path) -> None:
+    files = {
+        "app.yaml": "name: site\nruntime: static\nroot: web\nbuild: cd web && pnpm install && pnpm -v > index.html\n",
+        "web/package.json": json.dumps({"packageManager": "pnpm@10.12.1"}),
+    }
+    done = deploy(node, tmp_path, files)
+    assert done.status == 0, done
+    assert node.get("site")[2] == b"10.12.1\n"
+
+
+@pytest.mark.soak
 def test_the_nodes_own_manager_is_replaced_only_if_it_cannot_read_the_project(tmp_path: Path) -> None:
     with scratch() as folder, cluster(folder / "mesh") as made:
         prefix = folder / "node"

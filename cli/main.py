@@ -14,7 +14,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO
 
-from cli.parsing import Parser, near, walk
+from cli.parsing import ELSEWHERE, Parser, near, walk
 from mesh.errors import FailedError, FreecloudError, UpgradeNeeded, UsageError
 
 COMMANDS: dict[str, tuple[str, str]] = {
@@ -176,7 +176,9 @@ def _unknown(name: str) -> UsageError:
     if name.startswith("-"):
         return UsageError(f"flag {name} must come after the command", hint="use `freecloud COMMAND --flag`")
     verbs = [" ".join(words) for words, _ in all_parsers() if words[-1] == name]
-    meant = verbs[0] if len(verbs) == 1 else near(name, list(COMMANDS))
+    meant = (
+        verbs[0] if len(verbs) == 1 and not COMMANDS.keys() & ELSEWHERE.get(name, ()) else near(name, list(COMMANDS))
+    )
     hint = f"did you mean `freecloud {meant}`?" if meant else "see `freecloud --help`"
     return UsageError(f"unknown command {name!r}", hint=hint)
 

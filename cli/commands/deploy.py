@@ -16,6 +16,7 @@ from cli.options import client_of, common, read_text
 from cli.project.app_secrets import set_app_secrets
 from cli.project.deployed_app import (
     check_database_kept,
+    own_secrets,
 )
 from cli.project.manifest_file import asks_for_database, find_manifest, renamed, warn_of_unused_files
 from cli.providers.connect import add_token_flags
@@ -74,7 +75,7 @@ def run(options: argparse.Namespace) -> int:
     if app != checked["name"]:
         text = renamed(text, app)
     if path is not None:
-        warn_of_unused_files(text, path, source)
+        warn_of_unused_files(text, path, source, [*own_secrets(client, app), *values])
     if asks_for_database(text):
         check_database_kept(client, app)
     if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):

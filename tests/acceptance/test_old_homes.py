@@ -74,7 +74,7 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import backup_homes, deploy_homes, homes, s3_homes, sql_homes
+from tests.tools import backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))

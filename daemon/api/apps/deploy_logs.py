@@ -26,6 +26,7 @@ SEARCHED_LINES = 200
 ERROR_CHARACTERS_MAX = 200
 
 _ERRORS = (
+    re.compile(r"^\S+: \([\w.]+\.E\d{3}\) "),  # a failed system check of Django, below a heading that names no cause
     re.compile(r"^(?:[\w.]*(?:Error|Exception)(?: \[\w+\])?|django\.core\.exceptions\.\w+): "),
     re.compile(r"^(?:ERROR|error|fatal|panic): "),
     re.compile(r"^npm (?:error|ERR!) (?:Missing script|notarget |404 |Could not )"),

@@ -22,6 +22,8 @@ _FLASK_KEY = re.compile(
 _HOSTS = re.compile(
     r"""^[ \t]*+ALLOWED_HOSTS *=[^\]]{0,200}?[(\[]\s*+["']([A-Z_]{0,40}HOSTS?)["'](.{0,200})""", re.MULTILINE
 )
+_HOSTS_ELSEWHERE = re.compile(r"""env[\w.]*+[(\[]\s*+["']([A-Z_]{0,40}ALLOWED_HOSTS)["'](.{0,200})""", re.DOTALL)
+_DEFAULT_HOSTS = re.compile(r"""\s*+,\s*+(?:default=)?(\[[^\]]*\]|"[^"]*"|'[^']*')""")
 _OWN_KEY = re.compile(r"(FLASK_|APP_|SESSION_)?SECRET(_KEY)?|FLASK_(SESSION_)?KEY")
 _TESTS_RENDER = re.compile(r"""["']RENDER["']|\benv\.RENDER\b""")
 
@@ -55,28 +57,36 @@ def read_platform_variables(draft: Draft, service: Service, sources: Mapping[str
         draft.extend("env", {"RENDER": "true"}, "apps test RENDER to turn their debug mode off")
     if RENDER_HOST in code and RENDER_HOST not in service.generated:
         service.own_host.append(RENDER_HOST)
-    if hosts := _HOSTS.search(code):
-        _allow_own_host(draft, service, hosts[1], hosts[2])
+    if hosts := _HOSTS.search(code) or _HOSTS_ELSEWHERE.search(code):
+        _allow_own_host(draft, service, hosts)
     if RENDER_URL in code and RENDER_URL not in draft.pairs("env"):
         service.missing.append(RENDER_URL)
 
 
-def _allow_own_host(draft: Draft, service: Service, variable: str, rest: str) -> None:
+def _allow_own_host(draft: Draft, service: Service, found: re.Match[str]) -> None:
     """Add the app's host name to the variable from which Django's ALLOWED_HOSTS is read, unless it is allowed.
 
     Args:
-        rest: The end of that line of the settings, with the default value and the separator.
+        found: The setting. Its groups are the variable, and what follows it: the default value and the separator.
     """
+    setting, variable, rest = found[0], found[1], found[2]
     given = draft.pairs("env").get(variable)
     if re.search(r"\*|(?<!\w)\.localhost", rest if given is None else given) or RENDER_HOST in service.own_host:
         return
-    if given is None:
+    service.missing = [name for name in service.missing if name != variable]
+    if given is None and not re.search(r"\.split\(|\.list\(|Csv\(", setting):  # it holds one name
         service.own_host.append(variable)
-        service.missing = [name for name in service.missing if name != variable]
+        return
+    separator = " " if re.search(r"""\.split\((["'] ["'])?\)""", rest) else ","
+    default = _DEFAULT_HOSTS.match(rest)
+    kept = (
+        [given] if given else re.findall(r"[\w.-]+\.[\w-]+|localhost", default[1] if default else "") or ["localhost"]
+    )
+    hosts = {variable: separator.join([*kept, f"{draft.text('name')}.localhost"])}
+    if given is None:
+        draft.extend("env", hosts, f"Django serves only the hosts in {variable}")
     else:
-        separator = " " if re.search(r"""\.split\((["'] ["'])?\)""", rest) else ","
-        hosts = separator.join(filter(None, [given, f"{draft.text('name')}.localhost"]))
-        draft.choose("env", draft.pairs("env") | {variable: hosts}, draft.choices["env"].reason)
+        draft.choose("env", draft.pairs("env") | hosts, draft.choices["env"].reason)
 
 
 def _generate(draft: Draft, name: str, framework: str) -> None:

@@ -89,6 +89,7 @@ def test_without_the_note_the_times_decide() -> None:
         (["KeyError: 'KEY'", "[1] [ERROR] Shutting down", "gunicorn.errors.HaltServer: <HaltServer>"], 0),
         (["TypeError: x is not a function", "    at main (a.js:1)", "Node.js v20.1.0"], 0),
         (['npm error Missing script: "start"', "npm error", "npm error To see a list of scripts, run:"], 0),
+        (["SystemCheckError: System check identified some issues:", "ERRORS:", "?: (urls.E004) Invalid pattern"], 2),
         (["starting", "boom: no database", ""], 1),
     ],
 )

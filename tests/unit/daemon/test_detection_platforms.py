@@ -236,7 +236,14 @@ def test_app_json_gives_variables_secrets_and_the_database():
 @pytest.mark.parametrize(
     ("setting", "given", "expected"),
     [
-        ("env.list('HOSTS', default=[])", None, "my-shop.localhost"),
+        ("env.list('HOSTS', default=[])", None, "localhost,my-shop.localhost"),
+        ("[os.getenv('HOSTS')]", None, "my-shop.localhost"),
+        ("os.getenv('HOSTS', 'a.example.test 127.0.0.1').split()", None, "a.example.test 127.0.0.1 my-shop.localhost"),
+        (
+            "[]\nif v := os.getenv('ALLOWED_HOSTS'):\n    ALLOWED_HOSTS = v.split(',')",
+            None,
+            "localhost,my-shop.localhost",
+        ),
         ("os.getenv('HOSTS', '*').split(',')", None, None),
         ("os.environ['HOSTS'].split(',')", "a.example.test", "a.example.test,my-shop.localhost"),
         ("os.environ.get('HOSTS').split(' ')", "a.example.test", "a.example.test my-shop.localhost"),
@@ -245,7 +252,7 @@ def test_app_json_gives_variables_secrets_and_the_database():
 def test_allowed_hosts_from_a_variable_gets_the_apps_host(setting, given, expected):
     files = {**DJANGO, "requirements.txt": "django", "site_/settings.py": f"ALLOWED_HOSTS = {setting}"}
     files |= blueprint(envVars=[{"key": "HOSTS", "value": given}]) if given else {}
-    assert dict(manifest(files).env).get("HOSTS") == expected
+    assert dict(manifest(files).env).get("ALLOWED_HOSTS" if "ALLOWED_" in setting else "HOSTS") == expected
 
 
 @pytest.mark.parametrize("redirects", [False, True])

@@ -13,7 +13,7 @@ import { sourceError } from "./source/tree";
 
 const LISTING_LENGTH_MAX = 512 * 1024;
 const DETECT_ROUNDS_MAX = 100;
-const CODE = /\.(py|[cm]?[jt]s)$/;
+const CODE = /(\.(py|[cm]?[jt]s|go|sh|lock|prisma)|(^|\/)app\.json)$/;
 const ASSET = /\/.*\/.*\.(png|jpe?g|gif|webp|avif|svg|ico|woff2?|ttf|mp[34]|pdf|html?|css|md|map|[pm]o)$/i;
 const EXTERNAL_DATABASE = /^(?!sqlite)[^/]*:\/\/(?!(?:[^/]*@)?(?:localhost|127\.0\.0\.1|\[::1\])(?:[:/]|$))/;
 export const DATABASE_URL = "DATABASE_URL";

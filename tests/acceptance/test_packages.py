@@ -208,7 +208,7 @@ def test_an_untrusted_node_installs_what_a_trusted_node_resolved(node, channel, 
 
 
 @pytest.mark.soak
-def test_python_and_java_from_conda_forge():
+def test_python_and_java_from_conda_forge(uplink):
     with scratch() as folder, cluster(folder) as made:
         (node,) = made.start(1)
         show = 'python -c "import sys, flask; print(sys.version)"; $JAVA_HOME/bin/java -version'

@@ -32,6 +32,9 @@ status=$?
 cat "$TMPDIR/package.original" >package.json && exit $status
 """
 
+WITH_DEV = {"npm": {"npm_config_include": "dev"}, "pnpm": {"npm_config_production": "false"}, "yarn": {}}
+"""What an install passes on to the project's scripts, for nested installs such as `cd client && npm ci`."""
+
 _ADD_NODE = 'add `versions: {nodejs: "22"}` to app.yaml'
 _WRONG_VERSION = re.compile(
     r"ERR_PNPM_(LOCKFILE_BREAKING|BAD_PM_VERSION|UNSUPPORTED_ENGINE|NO_LOCKFILE|LOCKFILE_CONFIG|FROZEN_LOCKFILE_WITH|"
@@ -128,8 +131,8 @@ def berry_settings(variables: Mapping[str, str], npm: Mapping[str, str], configu
         "YARN_HTTPS_PROXY": npm.get("https-proxy") or upper.get("HTTPS_PROXY", ""),
         "NODE_EXTRA_CA_CERTS": upper.get("NODE_EXTRA_CA_CERTS") or npm.get("cafile", ""),
     }
-    if "YARN_NPM_REGISTRY_SERVER" not in upper and not re.search(r"(?m)^npmRegistryServer:", configuration):
-        registry = (npm.get("registry") or "https://registry.npmjs.org").rstrip("/")
+    registry = (npm.get("registry") or upper.get("COREPACK_NPM_REGISTRY", "")).rstrip("/")
+    if registry and "YARN_NPM_REGISTRY_SERVER" not in upper and not re.search("(?m)^npmRegistryServer:", configuration):
         token, password = (npm.get(f"{registry.partition(':')[2]}/:{key}", "") for key in ("_authToken", "_auth"))
         settings |= {
             "YARN_NPM_REGISTRY_SERVER": registry,
@@ -165,7 +168,7 @@ async def _install(workspace: Workspace, project: NodeProject) -> None:
             workspace.log.note(f"{NOT_SAVED}{reason}")
     for script in () if isinstance(reuse, str) else reuse.scripts:
         run = (*IN_FOLDER, folder, project.manager, "run", script)
-        await workspace.run("install", f"Running the {script} script", run, variables)
+        await workspace.run("install", f"Running the {script} script", run, variables | WITH_DEV[project.manager])
     if project.uses_pnp and "YARN_CACHE_FOLDER" in workspace.exported:
         await _export_pnp(workspace, project)
 

@@ -77,7 +77,7 @@ def read_node_project(source: Path, install: str) -> NodeProject:
     if not isinstance(package, dict):
         raise build_error(f"{install} must contain a JSON object")
     declared = str(package.get("packageManager", "")).partition("@")[0]
-    present = [name for name in LOCK_FILES if (source / folder / name).is_file()]
+    present = [name for name in LOCK_FILES if _is_own_file(source, source / folder / name)]
     lock = next((name for name in present if LOCK_FILES[name] == declared), present[0] if present else "")
     manager, locked = LOCK_FILES.get(lock, "npm"), ""
     npmrc, yarnrc, workspace = (
@@ -89,6 +89,11 @@ def read_node_project(source: Path, install: str) -> NodeProject:
     elif re.search(r'": "(workspace|catalog):', json.dumps(package)):  # npm cannot install these
         manager = declared if declared in ("pnpm", "yarn") else "pnpm" if workspace else "npm"
     return NodeProject(folder, package, manager, lock, locked, f"{npmrc}\n{yarnrc}", workspace)
+
+
+def _is_own_file(source: Path, path: Path) -> bool:
+    """Check that a file is inside the source, where an earlier step may have left a link."""
+    return path.is_file() and path.resolve().is_relative_to(source.resolve())
 
 
 def declared_manager(package: Mapping[str, Any]) -> tuple[str, str]:

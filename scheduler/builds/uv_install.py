@@ -23,8 +23,6 @@ from scheduler.builds.store import digest, venv_is_ready
 from scheduler.builds.workspace import Workspace, build_error, read_source_file
 from scheduler.runtimes.messages import BUILD_FAILED
 
-PYPI = "https://pypi.org/simple"
-
 FROM_PIP = {
     "PIP_CERT": ("SSL_CERT_FILE",), "PIP_CLIENT_CERT": ("SSL_CLIENT_CERT",), "PIP_TRUSTED_HOST": ("UV_INSECURE_HOST",),
     "PIP_PROXY": ("HTTP_PROXY", "HTTPS_PROXY"),
@@ -78,20 +76,25 @@ class UvProject:
     has_archives: bool  # some packages are files of the source
 
 
-def read_uv_project(source: Path, install: str) -> UvProject:
-    """Read uv.lock and the files beside it. Blocks."""
+def read_uv_project(source: Path, install: str, settings_text: str = "") -> UvProject:
+    """Read uv.lock and the files beside it. Blocks.
+
+    Args:
+        settings_text: The values of the app's UV_* variables, which may name further indexes.
+    """
     folder = PurePosixPath(install).parent
     names = (install, str(folder / "pyproject.toml"), str(folder / "uv.toml"))
     if not (source / names[1]).is_file():
         raise build_error(f"{install} needs {names[1]}, which is not in the source")
     texts = tuple(read_source_file(source, name) or "" for name in names)
     lock, pyproject, settings = map(_parse, names, texts)
+    named = "\n".join((*texts[1:], settings_text))
     try:
         required = (settings or pyproject.get("tool", {}).get("uv", {})).get("required-version", "").strip()
         sources = [(str(package["name"]), package["source"]) for package in lock.get("package", [])]
         local = {name: origin.get("editable") or origin.get("directory") for name, origin in sources}
         paths = {name: posixpath.normpath(folder / path) for name, path in local.items() if path}
-        elsewhere = {name for name, origin in sources if origin.get("registry", "").rstrip("/") != PYPI}
+        elsewhere = {name for name, origin in sources if not _is_default_index(origin.get("registry", ""), named)}
     except (AttributeError, KeyError, TypeError) as error:
         raise build_error(f"cannot use {install}: an entry has an unsupported form ({error})") from error
     if not re.fullmatch(r"[\w\s.,*<>=!~]*", required):
@@ -112,6 +115,12 @@ def read_uv_project(source: Path, install: str) -> UvProject:
     )
 
 
+def _is_default_index(registry: str, configuration: str) -> bool:
+    """Check whether a lock file's index is PyPI. A lock file that is current has only that and those of the project."""
+    _, is_url, place = registry.rstrip("/").partition("://")
+    return bool(is_url) and place not in configuration
+
+
 def _parse(name: str, text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
@@ -122,13 +131,13 @@ def _parse(name: str, text: str) -> dict[str, Any]:
 def mirror_settings(settings: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
     """Translate the owner's settings into variables for uv, and the options that install from a mirror of PyPI."""
     variables = {name: settings[pip] for pip, names in FROM_PIP.items() if pip in settings for name in names}
-    index = next(filter(None, map(settings.get, INDEX_VARIABLES)), PYPI)
+    index = next(filter(None, map(settings.get, INDEX_VARIABLES)), "")
     # Another default index would make every lock file look stale. An additional one does not.
     variables |= {name: "" for name in INDEX_VARIABLES if name.startswith("UV_") and name in settings}
     links = settings.get("PIP_FIND_LINKS", "").split()
     if settings.get("PIP_NO_INDEX", "").lower() in ("1", "true", "yes", "on"):
         return variables, ["--no-index", *(f"--find-links={link}" for link in links)]
-    if index.rstrip("/") == PYPI:
+    if not index:
         return variables, []
     # Variables keep credentials out of the process list.
     variables |= {"UV_INDEX": index, "FREECLOUD_MIRROR": index}
@@ -145,7 +154,8 @@ async def install_uv(workspace: Workspace, key: str, *, with_pip: bool, is_priva
     """
     install, python = workspace.plan.install, str(workspace.python)
     folder = str(PurePosixPath(install).parent)
-    project = await trio.to_thread.run_sync(read_uv_project, workspace.source, install)
+    settings = "\n".join(value for name, value in workspace.install_variables().items() if name.startswith("UV_"))
+    project = await trio.to_thread.run_sync(read_uv_project, workspace.source, install, settings)
     own = workspace.install_variables(*project.texts[1:])
     own = {name: value for name, value in own.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     get_uv = ("/bin/sh", "-c", GET_UV, "sh", str(workspace.sandbox.interpreter.path), project.requirement)

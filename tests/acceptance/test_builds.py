@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from pip._internal.models.index import PyPI
 
 from tests.e2e.cluster import Daemon, Done, cluster, wait_until
 from tests.e2e.uplink import FETCH_S_MAX, in_the_machines_network
@@ -90,6 +91,7 @@ def test_package_json_is_installed_once_with_its_development_tools(
     node: Daemon, index: PackageIndex, tmp_path: Path
 ) -> None:
     scripts = {"start": "node server.js", "postinstall": "mkdir node_modules/made && echo made in postinstall"}
+    scripts["prepare"] = "echo a nested install would include $(npm config get include)"
     package = {"name": "shop", "scripts": scripts, "devDependencies": {"greeting": "^1"}}
     files = {
         "app.yaml": "name: shop\ncommand: cd web && npm start\ninstall: web/package.json\nbuild: cd web && greet\n"
@@ -108,6 +110,7 @@ def test_package_json_is_installed_once_with_its_development_tools(
     output = again.out + again.err
     assert "the dependencies have not changed" in output
     assert "  made in postinstall" in output  # its mkdir would fail on a copy that held the first run's directory
+    assert "  a nested install would include dev" in output
     assert not index.requested
     assert node.get("shop")[2] == b"new, built by greet, production"
     assert node.run("apps", "remove", "shop").status == 0
@@ -148,7 +151,7 @@ manifest.members = ["api", "core"]
 [[package]]
 name = "absent"
 version = "1"
-source.registry = "https://pypi.org/simple"
+source.registry = "DEFAULT_INDEX"
 wheels = [{ url = "https://example.test/absent-1-py3-none-any.whl", hash = "sha256:HASH" }]
 [[package]]
 name = "api"
@@ -167,9 +170,9 @@ metadata.requires-dist = [{ name = "greeting" }]
 [[package]]
 name = "greeting"
 version = "1.0"
-source.registry = "https://pypi.org/simple"
+source.registry = "DEFAULT_INDEX"
 wheels = [{ url = "https://example.test/greeting-1.0-py3-none-any.whl", hash = "sha256:HASH" }]
-"""
+""".replace("DEFAULT_INDEX", PyPI.simple_url)
 
 
 def add_uv(index: PackageIndex, folder: Path) -> None:

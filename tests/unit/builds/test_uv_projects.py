@@ -14,7 +14,7 @@ LOCK = """\ufeffversion = 1\r
 package = [
   { name = "api", source = { editable = "." } },
   { name = "core", source = { directory = "../core" } },
-  { name = "flask", source = { registry = "https://pypi.org/simple" } },
+  { name = "flask", source = { registry = "https://default.example.test/simple" } },
   { name = "torch", source = { registry = "https://example.test/cpu" } },
 ]
 """
@@ -24,7 +24,7 @@ def read(source: Path, files: dict[str, str]):
     (source / "api").mkdir()
     for name, text in files.items():
         (source / "api" / name).write_text(text)
-    return read_uv_project(source, "api/uv.lock")
+    return read_uv_project(source, "api/uv.lock", "cpu=https://user:password@example.test/cpu")
 
 
 @pytest.mark.parametrize(

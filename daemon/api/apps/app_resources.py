@@ -38,11 +38,13 @@ async def open_resources(services: Services, manifest: Manifest, manifest_text: 
         )
     secrets = app_secrets_of(services)
     await secrets.promote(name, deadline=deadline)
-    if missing := [each for each in manifest.generated_secrets if each not in secrets.read(name)]:
-        await secrets.update(name, {each: token_hex(32) for each in missing}, deadline=deadline)
-        notices.append(f"generated a random value for {', '.join(missing)}")
     if not manifest.untrusted and (pending := secrets.pending(name)):
         notices.append(f"the release gets new values for {', '.join(pending)}")
+    if missing := [each for each in manifest.generated_secrets if each not in secrets.read(name)]:
+        # The serving release must not get them, because they would override its `env`.
+        store = secrets.stage if name in services.ledger.state.apps else secrets.update
+        await store(name, {each: token_hex(32) for each in missing}, deadline=deadline)
+        notices.append(f"generated a random value for {', '.join(missing)}")
     return notices
 
 

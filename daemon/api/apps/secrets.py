@@ -167,7 +167,7 @@ def _why_unusable(name: str, value: str, manifest: Manifest | None) -> str:
     if manifest is not None and name in manifest.secrets:
         return "the manifest lists the mesh-wide secret of that name"
     if name == "DATABASE_URL" and manifest is not None and manifest.database_app:
-        return "`database` in the manifest sets it"
+        return "the app's `database` setting sets it"
     if name in BUCKET_VARIABLES and manifest is not None and manifest.bucket:
         return "`bucket` in the manifest sets it"
     if name == "DATABASE_URL" and LOCAL_URL.match(value):

@@ -106,3 +106,19 @@ def test_a_stopped_app_stays_stopped_until_it_is_started(app: App, mesh: Cluster
     worked(app.apps("stop"))
     worked(app.apps("start"))
     assert [each["health"] for each in app.placed()] == ["healthy"] * 2
+
+
+def test_a_secret_is_generated_once_and_only_for_the_release_that_asks_for_it(app: App) -> None:
+    def key() -> str:
+        return app.one.run("apps", "exec", app.name, "--", "printenv", "KEY").out.strip()
+
+    worked(app.one.run("secrets", "set", "OTHER", "--app", app.name, stdin="other"))
+    worked(app.deploy("first", env={"KEY": "public"}))
+    assert app.deploy("second", generated_secrets=["KEY"], release_command="false").status == 1
+    assert key() == "public"
+    worked(app.deploy("third", generated_secrets=["KEY"]))
+    app.until_settled(1, 3)
+    generated = key()
+    assert len(generated) == 64
+    worked(app.deploy("fourth", generated_secrets=["KEY"]))
+    assert key() == generated

@@ -233,6 +233,7 @@ class App(AppSummary):
     sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
+    removed_settings: NotRequired[list[str]]  # Keys that `apps unset` removed, or that `apps set` left empty
     commit: NotRequired[str | None]  # Git commit of the current release; null if unknown, absent on an older node
     dirty: NotRequired[bool | None]  # Whether its source differed from that commit; null if unknown
 

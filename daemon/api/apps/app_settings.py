@@ -33,6 +33,13 @@ def setting_documents(state: LedgerState, name: str, principal: Principal) -> li
     return settings
 
 
+def removed_settings(state: LedgerState, name: str) -> list[str]:
+    """List the keys that the stored settings of the current release remove or leave empty."""
+    manifest = decode_manifest(state.releases[name, state.apps[name].current].manifest)
+    present = settings_of(manifest)
+    return [key for key, value in manifest.stored if value is None or key not in present]
+
+
 def change_documents(
     state: LedgerState, base: Release | None, manifest: Manifest, principal: Principal
 ) -> list[SettingChange]:

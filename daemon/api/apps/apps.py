@@ -48,10 +48,11 @@ async def list_apps(call: Call) -> Apps:
 
 
 async def show_app(call: Call) -> AppDocument:
-    from daemon.api.apps.app_settings import setting_documents
+    from daemon.api.apps.app_settings import removed_settings, setting_documents
 
     app = app_document(call.services, call.path("name"))
     app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
+    app["removed_settings"] = removed_settings(call.services.ledger.state, app["name"])
     if app["autoscale"] is not None:
         from daemon.apps.autoscaling.explanation import read_autoscaler
 

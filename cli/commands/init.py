@@ -1,6 +1,6 @@
 """`freecloud init`: detect the app in a folder, and write its app.yaml by the newest rules that the mesh supports.
 
-If a node is running, the command also checks whether the app is already deployed.
+If a node is running, the command also checks whether the app is already deployed, and keeps its stored settings.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from cli.project.deployed_app import (
     names_external_database,
     namesake_warnings,
     own_secrets,
+    stored_settings,
+    stored_variables,
 )
 from cli.project.manifest_file import find_manifest
 from mesh.errors import ConflictError, RefusedError, UnavailableError, UsageError
@@ -57,7 +59,9 @@ def run(options: argparse.Namespace) -> int:
     app, secrets, rules, namesakes = _ask_node(
         options, name or next(iter(app_names(folder_name(folder), "", "")), ""), folder
     )
+    secrets = [*secrets, *stored_variables(app)]
     detect = partial(detect_folder, folder, name=name, arguments=None, rules=rules, newest_rules=rules, secrets=secrets)
+    detect = partial(detect, stored=stored_settings(app))
     found = detect()
     if not name and (existing is None or (app and app.get("project"))):  # the existing manifest may have deployed it
         check_same_project(app, folder)
@@ -100,7 +104,7 @@ def _own_url(folder: Path, secrets: list[str]) -> str:
     from cli.project.env_file import read_env_file
 
     if URL in secrets:
-        return f"it has its own secret {URL}"
+        return f"it has its own {URL}"
     path = folder / ".env"
     if path.is_file() and names_external_database(read_env_file(path).values):
         return f"{path} sets {URL}; deploy with `--env-file {path}`"

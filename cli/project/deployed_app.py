@@ -36,6 +36,20 @@ def own_secrets(client: Client, name: str) -> list[str]:
         return []  # an older node stores no secrets of single apps
 
 
+def stored_settings(app: App | None) -> dict[str, str | None]:
+    """Return an app's stored settings, with None for a removed key. An older node has none."""
+    if app is None:
+        return {}
+    values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
+    return {**dict.fromkeys(app.get("removed_settings", ())), **values}
+
+
+def stored_variables(app: App | None) -> list[str]:
+    """Return the names of the variables that `apps set` gave an app."""
+    keys = (key for key, value in stored_settings(app).items() if value is not None)
+    return [key.removeprefix("env.") for key in keys if key.startswith("env.")]
+
+
 def names_external_database(values: Mapping[str, str]) -> bool:
     """Return whether the variables have a DATABASE_URL that a deployed app could reach."""
     return _EXTERNAL.match(values.get(URL, "")) is not None

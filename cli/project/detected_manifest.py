@@ -17,6 +17,7 @@ from cli.project.deployed_app import (
     names_external_database,
     namesake_warnings,
     own_secrets,
+    stored_variables,
 )
 from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
 from cli.project.identity import with_project
@@ -49,11 +50,13 @@ def detected_manifest(options: argparse.Namespace, client: Client, folder: Path,
         check_same_project(app, folder)
     main = find_app(client, main_name) if main_name else None
     secrets = own_secrets(client, found["name"])
-    if secrets or values:
-        detect = partial(detect, secrets=[*secrets, *values])
+    if variables := [*secrets, *values, *stored_variables(app)]:
+        detect = partial(detect, secrets=variables)
         found = detect()
     if chooses(found, "database"):
         has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
+        if any(choice["key"] == "database" and choice["value"] == "true" for choice in found["choices"]):
+            main = None  # the app has a database of its own
         if has_own or (main and main.get("database") != main_name):
             found = detect(database=False)
         elif main and name != f"{main_name}-{process.replace('_', '-')}":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -29,6 +29,7 @@ def detect_folder(
     rules: int = RULES,
     newest_rules: int = RULES,
     secrets: Collection[str] = (),
+    stored: Mapping[str, str | None] | None = None,
 ) -> Detection:
     """Detect the app from the files that a deploy would upload. See `detect` for the arguments.
 
@@ -51,6 +52,7 @@ def detect_folder(
                 rules=rules,
                 newest_rules=newest_rules,
                 secrets=secrets,
+                stored=stored,
             )
         except UsageError as error:
             if error.stable_code != "detect.invalid" or folder == Path():

@@ -325,6 +325,25 @@ def test_render_yaml_applies_to_a_new_app_and_only_after_init_to_an_earlier_one(
         node.client.delete(f"/v1/apps/{name}")
 
 
+def test_init_and_deploy_keep_the_stored_settings(node: Daemon, tmp_path: Path) -> None:
+    folder, variables = tmp_path / "tuned", '{"env": {"MODE": "test", "EXTRA": "1", "KEY": {"generator": "secret"}}}'
+    write(folder, {"Procfile": "web: python app.py\nrelease: true", "app.py": APP, "app.json": variables})
+    run_in(folder, node, "deploy")
+    changes = ["resources.memory=300Mi", "env.MODE=private", "generated_secrets=", "health.interval=100ms"]
+    changes += ["health.unhealthy_after=100", "--unset", "release_command", "--unset", "env.EXTRA"]
+    run_in(folder, node, "apps", "set", "tuned", *changes)
+
+    def settings() -> dict[str, str]:
+        return {each["key"]: each["value"] for each in node.client.get("/v1/apps/tuned")["settings"]}
+
+    before, said = settings(), run_in(folder, node, "init").err
+    assert "resources.memory" in said and "release_command, which the app has unset" in said
+    assert "private" not in (folder / "app.yaml").read_text()
+    run_in(folder, node, "deploy")
+    assert settings() == before
+    node.client.delete("/v1/apps/tuned")
+
+
 def test_the_suggested_command_for_a_worker_works(node: Daemon, tmp_path: Path) -> None:
     mail, procfile = tmp_path / "my mail", "web: python app.py\nworker: sleep 600"
     write(mail, {"Procfile": procfile, "app.py": APP, "mail.env": EXTERNAL})

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from typing import Any
 
-from daemon.apps.detection.build_steps import MIGRATION, read_steps
+from daemon.apps.detection.build_steps import read_steps
 from daemon.apps.detection.config_files import at, items, read_json, string, table
 from daemon.apps.detection.project import Project
 from daemon.apps.detection.service import URL, Service
@@ -68,14 +67,8 @@ def _read_variable(service: Service, name: str, details: dict[str, Any]) -> None
 
 
 def _read_scripts(project: Project, service: Service, scripts: dict[str, Any]) -> None:
-    """Heroku runs `postdeploy` once in an app's life, so only its migrations are safe to run at every release."""
     for name, script in list(scripts.items())[:ENTRIES_MAX]:
         if name == "postdeploy":
-            for step in read_steps(project, ".", string(at(script, "command") or script)):
-                if MIGRATION.search(step.text[:1000]) and "\n" not in step.text:
-                    service.release.append(step)
-                else:
-                    command = f"freecloud apps exec NAME -- sh -c {shlex.quote(step.text[:200])}"
-                    service.left_out.append(f"a step of postdeploy (run it once with `{command}`)")
+            service.postdeploy = read_steps(project, ".", string(at(script, "command") or script), may_edit=False)
         elif name != "pr-predestroy":
             service.left_out.append(f"the script {name[:60]}")

@@ -7,27 +7,28 @@ import re
 from collections.abc import Collection
 
 from daemon.apps.detection import go_app, node_app
-from daemon.apps.detection.build_steps import MIGRATION, Step, joined, read_steps, sort_steps, without_runner
+from daemon.apps.detection.build_steps import Step, joined, read_steps, sort_steps, without_runner
 from daemon.apps.detection.config_files import read_json
+from daemon.apps.detection.database_steps import MIGRATION
 from daemon.apps.detection.languages import COMMANDS
 from daemon.apps.detection.platform_settings import read_platform_variables
 from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import workspace_members
-from daemon.apps.detection.service import Service, apply_commands, apply_health_path, apply_variables
+from daemon.apps.detection.service import Service, apply_commands, apply_health_path, apply_postdeploy, apply_variables
 from daemon.apps.detection.sources import read_sources
-from daemon.apps.detection.versions import choose_version
+from daemon.apps.detection.versions import allow_other_nodejs, choose_version
 
 COMMAND_KEYS = ("build", "command", "release_command")
 
 
 def complete(
-    project: Project, inner: Project, draft: Draft, service: Service, secrets: Collection[str], *, is_main: bool
+    project: Project, inner: Project, draft: Draft, service: Service, secrets: Collection[str], *, migrates: bool
 ) -> None:
     """Apply the current rules to a draft that has its language's keys and its name.
 
     Args:
         inner: The app's folder in the project.
-        is_main: Whether this is the project's main app, which migrates the database.
+        migrates: Whether the app migrates its database, which it does unless it shares that of another.
     """
     for key in COMMAND_KEYS:
         draft.rewrite(key, without_runner)
@@ -37,7 +38,8 @@ def complete(
         _move_migrations(inner, draft)
     _start_in_project(project, inner, draft)
     apply_commands(draft, service)
-    if is_main:
+    if migrates:
+        apply_postdeploy(draft, service)
         _add_migration(inner, draft)
     elif not service.release:
         draft.choices.pop("release_command", None)
@@ -58,6 +60,8 @@ def complete(
     for language, sign in COMMANDS.items():
         if language in (draft.language, service.language) or sign.search(commands):
             choose_version([inner, *[project] * (inner is not project)], draft, language, service.versions)
+    if "nodejs" in draft.pairs("versions"):
+        allow_other_nodejs(inner, installed if draft.language == "nodejs" else inner, draft)
 
 
 def add_setup(draft: Draft, folder: str = ".") -> None:
@@ -80,8 +84,12 @@ def _move_migrations(project: Project, draft: Draft) -> None:
     build, release = sort_steps(draft, read_steps(project, ".", draft.text("build")))
     if release and build:
         draft.choose("build", joined(build), "the steps of the build script that need no database")
-        if "release_command" not in draft.choices:
-            draft.choose("release_command", joined(release), "from the build script; a build cannot reach the database")
+        why = "from the build script; a build cannot reach the database"
+        if not (given := draft.text("release_command")):
+            draft.choose("release_command", joined(release), why)
+        elif lacking := [step for step in release if step.text not in given]:
+            why = f"{draft.choices['release_command'].reason}, and {why}"
+            draft.choose("release_command", joined([Step(".", f"({given})"), *lacking]), why)
 
 
 def _start_in_project(project: Project, inner: Project, draft: Draft) -> None:

@@ -16,6 +16,7 @@ from daemon.apps.detection.manifest_text import manifest_text, ordered, shown
 from daemon.apps.detection.procfile import parse_procfile
 from daemon.apps.detection.project import INDEX_FILES, MARKERS, PROCFILES, RULES, Draft, Project, TextsNeeded
 from daemon.apps.detection.service import Service
+from daemon.apps.detection.stored_settings import apply_stored
 from daemon.apps.detection.versions import names_version
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
@@ -48,6 +49,7 @@ def detect(
     rules: int = RULES,
     newest_rules: int = RULES,
     secrets: Collection[str] = (),
+    stored: Mapping[str, str | None] | None = None,
 ) -> Detection:
     """Choose a manifest, or list in `wanted` the files whose text is needed first.
 
@@ -63,6 +65,7 @@ def detect(
         rules: The version of the rules to apply.
         newest_rules: The highest version that the mesh supports. A warning gives the keys that it would change.
         secrets: The names of the app's own secrets, which no warning needs to ask for.
+        stored: The app's stored settings, which a saved manifest must not undo. None stands for a removed key.
 
     Raises:
         UsageError: A file has a mistake, or nothing shows how to start the app.
@@ -70,9 +73,8 @@ def detect(
     project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets)
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
-        draft = (
-            make_draft(project, request, rules) if rules == RULES else _earlier_draft(project, request, newest_rules)
-        )
+        is_current = rules == RULES
+        draft = make_draft(project, request, rules) if is_current else _earlier_draft(project, request, newest_rules)
     except TextsNeeded as needed:
         return {
             "manifest": None,
@@ -84,6 +86,7 @@ def detect(
             "warnings": [],
             "wanted": needed.paths,
         }
+    apply_stored(draft, stored or {})
     return {
         "manifest": manifest_text(draft.choices, rules),
         "name": draft.text("name"),
@@ -156,12 +159,13 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
         draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
     if chosen == main and "release" in commands and service.language != "static":
         draft.choose("release_command", commands["release"], f"release in {procfile}")
+    owner = blueprint.first_user(service.database) if service.database else main  # of the database
     if rules > 1:
-        complete(project, inner, draft, service, request.secrets, is_main=chosen == main)
+        complete(project, inner, draft, service, request.secrets, migrates=chosen in (main, owner))
     else:
         add_setup(draft)
     if chosen != main:
-        _link_to_main_app(draft, folder, name, chosen)
+        _link_to_main_app(draft, folder, name, chosen, "" if owner == main else owner)
     elif others := [kind for kind in files if kind != chosen]:
         draft.warnings.append(
             f"an app runs one process type, so this one leaves out {', '.join(others)} of "
@@ -171,7 +175,9 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
     if "runtime" not in draft.choices:
         has_database = draft.has_database and not draft.ignores_database
         draft.warnings += local_data_warnings(inner, draft.language, has_database=has_database)
-    draft.warnings = [re.sub(r"(--app|exec) NAME\b", rf"\1 {draft.text('name')}", text) for text in draft.warnings]
+    draft.warnings = [
+        re.sub(r"(--app|exec|set|unset) NAME\b", rf"\1 {draft.text('name')}", text) for text in draft.warnings
+    ]
     return draft
 
 
@@ -237,17 +243,22 @@ def _suggestion(draft: Draft, name: str, process: str, arguments: Sequence[str] 
     return f", as in `freecloud deploy {shlex.join(words)}`{variables}"
 
 
-def _link_to_main_app(draft: Draft, folder: str, name: str, process: str) -> None:
-    """Name the main app of a further process type, and share its database if one is needed."""
+def _link_to_main_app(draft: Draft, folder: str, name: str, process: str, owner: str) -> None:
+    """Name the main app of a further process type, and share its database if one is needed.
+
+    Args:
+        owner: The process type that has the database, if that is not the main one.
+    """
     suffix = "-" + process.replace("_", "-")
     try:
         draft.main_app = name.removesuffix(suffix) if name.endswith(suffix) else name_from(folder)
     except UsageError as error:
-        if "database" not in draft.choices:
+        if "database" not in draft.choices or owner == process:
             return  # the app can run without knowing the main one
         raise UsageError(error.what, hint=f"name the app after the main one, as in `--name MAIN{suffix}`") from error
-    if "database" in draft.choices:
-        draft.choose("database", draft.main_app, "it shares the database of the project's main app")
+    if "database" in draft.choices and owner != process:
+        draft.main_app = name_from(draft.main_app, owner) if owner else draft.main_app
+        draft.choose("database", draft.main_app, "it shares the database of " + (owner or "the project's main app"))
     if generated := draft.names("generated_secrets"):
         draft.warnings.append(
             f"this app and {draft.main_app} each generate their own {', '.join(generated)}; if the values must match, "

@@ -6,10 +6,9 @@ import re
 from collections.abc import Mapping
 
 from daemon.apps.detection.project import Draft
-from daemon.apps.detection.service import Service
+from daemon.apps.detection.service import RENDER_URL, Service, warn_of_public_key
 
 RENDER_HOST = "RENDER_EXTERNAL_HOSTNAME"
-RENDER_URL = "RENDER_EXTERNAL_URL"
 
 _FROM_ENVIRONMENT = (
     r"[ \t]*+(?::[ \w]{1,20})?=[\s(]*+(?:str\()?(?:(?:\w+\.)?(?:_?get_?)?env[\w.]*+|(?:decouple\.)?config)[(\[]\s*+"
@@ -44,7 +43,7 @@ def read_platform_settings(draft: Draft, settings: str) -> None:
     draft.ignores_database = draft.ignores_database or "sqlite" in settings
     draft.warnings.append(
         f"Django's settings for Heroku are not active, because {why}; once they can work, turn them on with "
-        "`freecloud secrets set --app NAME DYNO=web.1`"
+        "`freecloud apps set NAME env.DYNO=web.1`"
     )
 
 
@@ -90,5 +89,9 @@ def _allow_own_host(draft: Draft, service: Service, found: re.Match[str]) -> Non
 
 
 def _generate(draft: Draft, name: str, framework: str) -> None:
-    if name not in draft.pairs("env") and not name.startswith("FREECLOUD_"):
-        draft.extend("generated_secrets", [name], f"{framework} reads its secret key from {name}")
+    if name.startswith("FREECLOUD_"):
+        return
+    if draft.pairs("env").get(name):
+        warn_of_public_key(draft, name)
+    draft.remove("env", name)
+    draft.extend("generated_secrets", [name], f"{framework} reads its secret key from {name}")

@@ -145,6 +145,15 @@ class Draft:
         if value and (old is None or old.value != value):
             self.choose(key, value, reason if old is None else f"{old.reason}; {reason}")
 
+    def remove(self, key: str, name: str) -> None:
+        """Remove an entry from a key that holds a list or a mapping, and the key with its last entry."""
+        if name in self.names(key) or name in self.pairs(key):
+            pairs = {other: text for other, text in self.pairs(key).items() if other != name}
+            reason = self.choices[key].reason
+            self.choose(key, pairs or [other for other in self.names(key) if other != name], reason)
+            if not self.choices[key].value:
+                del self.choices[key]
+
     @property
     def has_database(self) -> bool:
         """Whether the app has a DATABASE_URL, built-in or its own."""

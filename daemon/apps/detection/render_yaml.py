@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from daemon.apps.detection.build_steps import read_steps
+from daemon.apps.detection.build_steps import Step, joined, read_steps
 from daemon.apps.detection.config_files import items, merged, parse_yaml, string
 from daemon.apps.detection.project import Project, inner_folder, mistake
 from daemon.apps.detection.service import URL, Service
@@ -24,7 +24,7 @@ DATABASE_PARTS |= {"password": "FREECLOUD_DB_PASSWORD"}
 
 READ_KEYS = (
     "type", "name", "runtime", "env", "rootDir", "buildCommand", "startCommand", "preDeployCommand", "envVars",
-    "healthCheckPath", "staticPublishPath", "publishPath", "routes",
+    "healthCheckPath", "staticPublishPath", "publishPath", "routes", "initialDeployHook",
 )  # fmt: skip
 ACCOUNT_KEYS = (
     "plan", "region", "repo", "branch", "autoDeploy", "autoDeployTrigger", "buildFilter", "previews", "previewPlan",
@@ -41,8 +41,16 @@ ADVICE = {
 }
 
 _FIXED_PORT = re.compile(
-    r"""((?:--(?:server\.)?port|\s-p|\bPORT)[ =]|(?:0\.0\.0\.0|127\.0\.0\.1|\[::\]|[ =]):)\d{4,5}\b(?!')"""
+    r"""(\s(?:--(?:server\.)?port|-p)[ =]|(?<![/@])(?:0\.0\.0\.0|\[::\]):|"""
+    r"""\s(?:-[blS]|--(?:bind|listen|http|http-socket|addr|address)|runserver)[ =]["']?(?:tcp://)?[\w.*]*:)\d{4,5}\b(?!')"""
 )
+_SERVERS = (
+    r"gunicorn|uvicorn|hypercorn|daphne|granian|uwsgi|waitress-serve|flask\b[^;&|\n]* run|fastapi|streamlit|"
+    r"manage\.py runserver|next|nuxt|vite|serve|http-server",
+    r"python[\d.]*|node|npm|npx|yarn|pnpm|go run|\./[\w./-]+",
+    r"\A[\w./-]+(?=[^;&|\n]*\Z)",
+)
+"""The programs that may be a start command's server: known ones, those that run the app's code, or a lone one."""
 
 
 class Blueprint:
@@ -91,13 +99,19 @@ class Blueprint:
             self._read_commands(entry, service)
         if re.fullmatch(r"/[!-~]{0,1000}", path := string(entry.get("healthCheckPath"))):
             service.health_path = path
-        used = self._read_variables(entry, service)
+        service.database = used = self._read_variables(entry, service)
+        if hook := _command(entry, "initialDeployHook"):
+            service.leave_to_user("initialDeployHook", joined([Step(service.folder, hook)]))
         for key in entry:
             if key not in (*READ_KEYS, *ACCOUNT_KEYS) and not key.startswith("docker"):
                 service.left_out.append(key[:60] + (f" ({ADVICE[key]})" if key in ADVICE else ""))
         service.left_out += [f"the database {_name(one)}" for one in self._databases if _name(one) != used]
         service.left_out += self.other_parts()
         return service
+
+    def first_user(self, database: str) -> str:
+        """Return the first of `apps` that uses a database. It gets the database, and the others share it."""
+        return next(kind for kind, one in self.apps.items() if self._read_variables(one, Service()) == database)
 
     def other_parts(self) -> list[str]:
         """Name the services and environments that cannot become apps."""
@@ -198,7 +212,11 @@ def _rank(entry: dict[str, Any]) -> tuple[bool, bool, bool]:
 
 def _on_given_port(command: str) -> str:
     """Make a server listen on $PORT. Render finds the port that an app has opened, so commands often fix one."""
-    command = _FIXED_PORT.sub(r"\1$PORT", command)
+    command = re.sub(r"(?<![\w-])PORT=\d{4,5}\b(?!')", "PORT=$PORT", command)
+    calls = (list(re.finditer(rf"(?<![^\s;&|(/])(?:{names})(?=\s|$)(?:\\\n|[^;&|\n])*", command)) for names in _SERVERS)
+    server = next((found[-1] for found in calls if found), None)
+    if server and not re.search(r"(?<!PORT=)\$\{?PORT\b", command):
+        command = command[: server.start()] + _FIXED_PORT.sub(r"\1$PORT", server[0]) + command[server.end() :]
     if "PORT" not in command and re.search(r"(^|[;&] *|-m |run )(uvicorn|flask run|fastapi run)\b[^;&|\n]*$", command):
         return f"{command} --port $PORT"
     return command

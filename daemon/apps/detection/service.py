@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Mapping
 
-from daemon.apps.detection.build_steps import MIGRATION, Step, joined, sort_steps
+from daemon.apps.detection.build_steps import Step, is_repeatable, is_setting, joined, sort_steps, standalone
+from daemon.apps.detection.database_steps import MIGRATION
 from daemon.apps.detection.project import Draft
 from daemon.apps.detection.versions import PIN_SYNTAX, VARIABLES, Wish
 
 URL = "DATABASE_URL"
+RENDER_URL = "RENDER_EXTERNAL_URL"
+COMMAND_CHARACTERS_MAX = 300
 VARIABLES_MAX = 90
 VALUE_BYTES_MAX = 8192
 
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 _SET_BY_NODE = re.compile(r"PORT|SECRETS_DIR|PATH|HOME|FREECLOUD_.*")
+_SIGNING_KEY = re.compile(r"((DJANGO|FLASK|APP|SESSION|COOKIE|CSRF|JWT|AUTH|NEXTAUTH)_)?SECRET(_KEY(_BASE)?)?")
+_DEBUG = re.compile(r"((DJANGO|FLASK|APP)_)?DEBUG")
 
 
 class Service:
@@ -29,12 +35,15 @@ class Service:
         self.command_place = f"from {file}"
         self.build: list[Step] | None = None
         self.release: list[Step] = []
+        self.postdeploy: list[Step] = []  # the platform runs these once in the app's life
         self.publish = ""  # the folder that a static site serves
         self.spa = False
         self.health_path = ""
         self.has_database = False
+        self.database = ""  # its name in the file, if it has one
         self.env: dict[str, str] = {}
         self.generated: list[str] = []
+        self.public_keys: list[str] = []  # generated, although the file gives a value
         self.from_database: dict[str, str] = {}  # by name, the node's variable that has the value
         self.own_host: list[str] = []  # variables that hold the app's host name
         self.missing: list[str] = []  # variables that the user must set
@@ -46,7 +55,7 @@ class Service:
         """Make room for a variable, replacing an earlier one of that name. Record why if it cannot be set."""
         self.env.pop(name, None)
         self.from_database.pop(name, None)
-        for names in (self.generated, self.own_host, self.missing):
+        for names in (self.generated, self.public_keys, self.own_host, self.missing):
             names[:] = [other for other in names if other != name]
         if not _VARIABLE.fullmatch(name):
             self.left_out.append(f"the variable {name[:60]!r} (invalid name)")
@@ -62,12 +71,29 @@ class Service:
         """Set a variable that `admits` accepted."""
         if language := VARIABLES.get(name):
             self.versions[language] = Wish(value.strip(), f"{name} in {self.file}", PIN_SYNTAX[language])
+        elif value and _SIGNING_KEY.fullmatch(name):
+            self.generated.append(name)
+            self.public_keys.append(name)
         elif "\0" in value or len(value.encode(errors="replace")) > VALUE_BYTES_MAX:
             self.missing.append(name)
         elif name != URL or not re.search(r"[@/](localhost|127\.0\.0\.1)\b", value):
             self.env[name] = re.sub(r"^/opt/render/project/src(?=/|$)", ".", value)
         else:
             self.left_out.append(f"the variable {URL} (it names localhost)")
+
+    def leave_to_user(self, title: str, command: str) -> None:
+        """Name a command that the platform runs once, and that must not run at every deploy."""
+        how = f"with `freecloud apps exec NAME -- sh -c {shlex.quote(command)}`"
+        how = how if len(command) <= COMMAND_CHARACTERS_MAX and "\n" not in command else "with `freecloud apps exec`"
+        self.left_out.append(f"{title} (if the app still needs it, run it once {how})")
+
+
+def warn_of_public_key(draft: Draft, name: str) -> None:
+    """Warn that a secret key is generated, although the project's files give a value."""
+    draft.warnings.append(
+        f"{name} is generated, because anyone who can read the project knows the value in its files; to choose one, "
+        f"run `freecloud secrets set {name} --app NAME`"
+    )
 
 
 def prepare(draft: Draft, service: Service) -> None:
@@ -93,6 +119,18 @@ def apply_commands(draft: Draft, service: Service) -> None:
         if (earlier := draft.text("release_command")) and not MIGRATION.search(joined(release)):
             release.insert(0, Step(".", f"({earlier})" if earlier.startswith("cd ") else earlier))
         draft.choose("release_command", joined(release), why)
+
+
+def apply_postdeploy(draft: Draft, service: Service) -> None:
+    """Repeat only the forward migrations of `postdeploy`, and only if the app has no other release command."""
+    taken = []
+    for step in service.postdeploy:
+        if is_repeatable(step) and "release_command" not in draft.choices and "runtime" not in draft.choices:
+            taken.append(step)
+        elif not is_setting(step):
+            service.leave_to_user("a step of postdeploy", joined(standalone([step])))
+    if taken:
+        draft.choose("release_command", joined(standalone(taken)), f"the migrations of postdeploy in {service.file}")
 
 
 def apply_health_path(draft: Draft, service: Service, sources: Mapping[str, str]) -> None:
@@ -121,9 +159,14 @@ def apply_variables(draft: Draft, service: Service, known: Collection[str]) -> N
     if hosts and hosts[0] not in known:
         draft.warnings.append(
             f"the app reads its host name from {hosts[0]}, which is {name}.localhost; for another, run "
-            f"`freecloud secrets set --app {name} {hosts[0]}=HOST`"
+            f"`freecloud apps set {name} env.{hosts[0]}=HOST`"
         )
-    missing = [*service.missing]
+    _warn_of_unsafe_values(draft, service, known)
+    if RENDER_URL in service.missing and RENDER_URL not in known:
+        draft.warnings.append(
+            f"the app reads its URL from {RENDER_URL}; run `freecloud apps set {name} env.{RENDER_URL}=URL`"
+        )
+    missing = [variable for variable in service.missing if variable != RENDER_URL]
     exports = []
     for variable, source in service.from_database.items():
         if "database" not in draft.choices and (source != URL or variable == URL):
@@ -143,3 +186,15 @@ def apply_variables(draft: Draft, service: Service, known: Collection[str]) -> N
         draft.warnings.append(
             f"these parts of {service.file} are left out: {'; '.join(dict.fromkeys(service.left_out))}"
         )
+
+
+def _warn_of_unsafe_values(draft: Draft, service: Service, known: Collection[str]) -> None:
+    for name in service.public_keys:
+        if name not in known:
+            warn_of_public_key(draft, name)
+    for name, value in service.env.items():
+        if _DEBUG.fullmatch(name) and value.lower() in ("true", "1", "yes", "on") and name not in known:
+            draft.warnings.append(
+                f"{service.file} sets {name}={value}, so error pages may show the app's code and settings to visitors; "
+                f"remove it there, or run `freecloud apps unset NAME env.{name}`"
+            )

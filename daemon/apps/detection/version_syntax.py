@@ -8,11 +8,13 @@ Source: PEP 440, Poetry's dependency specification, and the range grammar of npm
 from __future__ import annotations
 
 import re
+from itertools import islice, product
 
 from scheduler.manifest.version_ranges import RANGE_CHARACTERS_MAX, Version, in_range, parse_range, parse_version
 
 NODE_LTS = {"argon": 4, "boron": 6, "carbon": 8, "dubnium": 10, "erbium": 12, "fermium": 14, "gallium": 16}
 NODE_LTS |= {"hydrogen": 18, "iron": 20, "jod": 22, "krypton": 24}
+ALTERNATIVES_MAX = 10
 ANY = ("*", "x", "latest", "stable", "current", "node", "system", "default")
 
 _COMPARISON = re.compile(
@@ -42,7 +44,12 @@ def node_range(text: str) -> str:
         return "|".join(map(str, sorted(NODE_LTS.values())[-2:]))
     if major := NODE_LTS.get(re.sub(r"^lts[/-]", "", text)):
         return str(major)
-    return _translated(f"^{text}" if re.fullmatch(r"v?\d+\.\d+(\.\d+)?", text) else text, is_semver=True)
+    return _translated(f"^{text.lstrip('= ')}" if is_exact(text) else text, is_semver=True)
+
+
+def is_exact(text: str) -> bool:
+    """Return whether a semver range names one minor or patch version, which `node_range` widens."""
+    return re.fullmatch(r"=? *v?\d+\.\d+(\.\d+)?", text.lower()) is not None
 
 
 def go_range(text: str) -> str:
@@ -54,10 +61,34 @@ def go_range(text: str) -> str:
 
 
 def overlaps(one: str, other: str) -> bool:
-    """Return whether some version lies in both ranges. If one does, then so does one at or just above a bound."""
-    bounds = [bound for text in (one, other) for clauses in parse_range(text) for _, bound in clauses]
-    tried = [(0,), *bounds, *((*bound, 0, 0, 1) for bound in bounds), *map(_next, bounds)]
-    return any(in_range(version, one) and in_range(version, other) for version in tried)
+    """Return whether some version lies in both ranges."""
+    return any(in_range(version, one) and in_range(version, other) for version in _samples(one, other))
+
+
+def intersection(one: str, other: str) -> str:
+    """Return the versions that lie in both of two overlapping ranges, or as many as a range has room for."""
+    samples, parts = _samples(one, other), []
+
+    def members(clauses: list[str]) -> list[bool]:
+        return [all(in_range(version, clause) for clause in clauses) for version in samples]
+
+    pairs = (pair for pair in product(other.split("|"), one.split("|")) if overlaps(*pair))
+    for pair in islice(pairs, ALTERNATIVES_MAX):
+        clauses = list(dict.fromkeys(",".join(pair).split(",")))
+        wanted = members(clauses)
+        for clause in list(clauses):
+            if members(rest := [kept for kept in clauses if kept != clause]) == wanted:
+                clauses = rest
+        parts.append(",".join(clauses) or "*")
+    while len("|".join(dict.fromkeys(parts))) > RANGE_CHARACTERS_MAX:
+        parts.pop(0)
+    return "|".join(dict.fromkeys(parts)) or other
+
+
+def _samples(*ranges: str) -> list[Version]:
+    """Return the versions at and just above each bound. Ranges that differ do so in one of them."""
+    bounds = {bound for text in ranges for clauses in parse_range(text) for _, bound in clauses}
+    return [(0,), *bounds, *((*bound, 0, 0, 1) for bound in bounds), *map(_next, bounds)]
 
 
 def at_least(text: str, floor: str) -> str:

@@ -10,7 +10,16 @@ from typing import NamedTuple
 from daemon.apps.detection.config_files import at, read_json, read_toml, string, table
 from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import read_packages, workspace_members
-from daemon.apps.detection.version_syntax import at_least, go_range, node_range, overlaps, python_pin, python_range
+from daemon.apps.detection.version_syntax import (
+    at_least,
+    go_range,
+    intersection,
+    is_exact,
+    node_range,
+    overlaps,
+    python_pin,
+    python_range,
+)
 from mesh.errors import UsageError
 from scheduler.manifest.version_ranges import parse_version
 
@@ -56,7 +65,7 @@ class Wish(NamedTuple):
 
 
 def choose_version(folders: Sequence[Project], draft: Draft, language: str, given: Mapping[str, Wish]) -> None:
-    """Add a language to `versions`. A pinned version wins unless the project's own range rules it out.
+    """Add a language to `versions`. The project's own range narrows a pinned version, or replaces it.
 
     Args:
         folders: The app's folder, then the project's if that is another.
@@ -72,13 +81,37 @@ def choose_version(folders: Sequence[Project], draft: Draft, language: str, give
         wanted = ""
     if not wanted or (wanted == "*" and allowed):
         wanted, reason = allowed, place
-    elif lowest := re.fullmatch(r">=([\d.]+)", allowed):
-        wanted = at_least(wanted, lowest[1])
+    elif allowed and (narrowed := intersection(wanted, allowed)) != wanted:
+        wanted, reason = narrowed, f"{reason} and {place}"
     reason = f"from {reason}" if wanted else "a node without it downloads it"
     if (floor := _floor(folders[0], draft, language)) and (raised := at_least(wanted or "*", floor[1])) != wanted:
         wanted, reason = raised, f"{reason}, and " * bool(wanted) + f"{floor[0]} needs {TITLES[language]} {floor[1]}"
     if wanted or language != "python":  # every node has a Python
         draft.extend("versions", {language: wanted or "*"}, reason)
+
+
+def allow_other_nodejs(project: Project, installed: Project, draft: Draft) -> None:
+    """Switch off the package manager's check of an exact `engines.node`, because `versions` allows later releases.
+
+    Args:
+        installed: The folder that has the lock file.
+    """
+    document = read_json(installed, "package.json")
+    engine = string(at(read_json(project, "package.json"), "engines", "node") or at(document, "engines", "node"))
+    if not is_exact(engine):
+        return
+    declared, variables = string(document.get("packageManager")), {}
+    calls_yarn = re.search(r"\byarn\b", f"{declared} {document.get('scripts')} {draft.text('build')}")
+    if "yarn.lock" in installed.paths or calls_yarn:
+        is_berry = ".yarnrc.yml" in installed.paths or re.match(r"yarn@(?![01]\b)", declared)
+        if not is_berry and "\n__metadata:" not in f"\n{installed.text('yarn.lock')}":  # Yarn 2 refuses the variable
+            variables["YARN_IGNORE_ENGINES"] = "true"
+    if re.search(r"(?m)^[ \t]*+engine-strict\b(?! *= *false)", installed.text(".npmrc")):
+        variables["NPM_CONFIG_ENGINE_STRICT"] = "false"
+    draft.extend("env", variables, f"`engines` names Node.js {engine}, and a later release may be used")
+    if re.search(r"(?m)^engineStrict: *true", installed.text("pnpm-workspace.yaml")):  # no variable overrides this
+        exact = {"nodejs": engine.lower().lstrip("= v")}
+        draft.choose("versions", draft.pairs("versions") | exact, "from engines, which pnpm-workspace.yaml enforces")
 
 
 def names_version(draft: Draft) -> bool:

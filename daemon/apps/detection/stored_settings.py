@@ -1,0 +1,51 @@
+"""Carries an app's stored settings into a manifest that will be saved, because a deploy drops those that it names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from daemon.apps.detection.manifest_text import ORDER
+from daemon.apps.detection.project import Draft, Value
+
+REASON = "from the app's stored settings"
+LISTS = ("packages", "generated_secrets")
+FLAGS = ("database", "spa", "sticky")
+
+
+def apply_stored(draft: Draft, stored: Mapping[str, str | None]) -> None:
+    """Write the stored values of keys that detection can choose, and leave out variables and removed keys.
+
+    Args:
+        stored: The values as `apps set` takes them. None stands for a removed key.
+    """
+    written, removed, kept = [], [], []
+    for key, value in stored.items():
+        top, _, entry = key.partition(".")
+        if value is None:
+            if entry in draft.pairs(top) or (not entry and top in draft.choices):
+                removed.append(key)
+                draft.remove(top, entry) if entry else draft.choices.pop(top)
+        elif top == "env" or top not in ORDER:
+            kept.append(key)
+            draft.remove(top, entry)
+        else:
+            written.append(key)
+            reason = f"in part {REASON}" if entry else REASON
+            draft.choose(top, draft.pairs(top) | {entry: value} if entry else _value(top, value), reason)
+    for key in kept:
+        draft.remove("generated_secrets", key.removeprefix("env."))
+    sentences = {
+        "app.yaml has the stored values of {}": written,
+        "app.yaml leaves out {}, which the app has unset": removed,
+        "app.yaml leaves out {}; the stored values stay with the app": kept,
+    }
+    draft.warnings += [sentence.format(", ".join(keys)) for sentence, keys in sentences.items() if keys]
+
+
+def _value(key: str, text: str) -> Value:
+    if key in LISTS:
+        return text.split(", ")
+    if key == "database" and text.startswith("{"):
+        name, _, value = text.strip("{}").partition(": ")
+        return {name: value}
+    return text == "true" if key in FLAGS and text in ("true", "false") else text

@@ -32,8 +32,11 @@ FLAGS = (
     *("name", "zone", "provider", "listen", "advertise", "http", "ingress", "sql", "s3", "trusted_proxies"),
     *("domain_suffix", "https", "acme_directory", "acme_email", "acme_ca_bundle"),
     *("names", "s3_url", "tls_cert", "tls_key"),
-    *("public_url", "stun", "webrtc", "discovery", "timing", "package_mirror", "peers"),
+    *("public_url", "stun", "webrtc", "discovery", "timing", "peers"),
 )
+
+MIRROR_VARIABLE = "FREECLOUD_PACKAGE_MIRROR"
+"""Carries `--package-mirror` to the daemon, because the URL may have a password and other users can see arguments."""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -142,6 +145,8 @@ def run(options: argparse.Namespace) -> int:
     check_owner(home_of(options))
     piped = {"join": _token(options), "key": read_join_key(os.environ).hex()}
     arguments = _daemon_arguments(options)
+    if options.package_mirror is not None:
+        os.environ[MIRROR_VARIABLE] = options.package_mirror
     _make_private_if_new(home_of(options))
     if options.detach:
         return _detached(options, arguments, piped)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from cli.commands.up import FLAGS
+from cli.commands.up import FLAGS, MIRROR_VARIABLE
 from cli.service.hooks import has_address
 from cli.service.processes import Daemon
 from cli.service.unit import Settings
@@ -31,7 +31,9 @@ ADDRESSES = {"listen": "mesh"} | {name: name for name in ("advertise", "http", "
 PATHS = ("tls_cert", "tls_key", "acme_ca_bundle")
 PASSPHRASE_FILE = "FREECLOUD_PASSPHRASE_FILE"
 VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "FREECLOUD_SANDBOX", join_secret.FILE_VARIABLE)
-PRIVATE_VARIABLES = re.compile(r"(https?|all|no)_proxy|(pip|npm_config)_\w+", re.IGNORECASE | re.ASCII)
+PRIVATE_VARIABLES = re.compile(
+    rf"(https?|all|no)_proxy|(pip|npm_config)_\w+|{MIRROR_VARIABLE}", re.IGNORECASE | re.ASCII
+)
 """The daemon uses these for links and builds. They may contain passwords, and every user can read a unit."""
 
 
@@ -40,6 +42,8 @@ def from_command(options: argparse.Namespace, home: Home, environment: Mapping[s
     given = {name: getattr(options, name, None) for name in FLAGS}
     given |= {"labels": ",".join(options.labels or ()) or None, "unsandboxed": "true" if options.unsandboxed else None}
     flags = given_values([name for name in SETTINGS if name in given], given, environment, paths=PATHS)
+    if (mirror := getattr(options, "package_mirror", None)) is not None:
+        environment = {**environment, MIRROR_VARIABLE: mirror}
     credential = None
     if options.encrypted_passphrase_file:
         credential = "LoadCredentialEncrypted", _absolute(options.encrypted_passphrase_file)

@@ -95,6 +95,7 @@ def test_builds_and_replicas_share_an_environment_that_no_app_can_change(node, c
     assert len(page(node, "second").splitlines()) == 3  # three refusals
     assert page(node, "first").splitlines() == expected
     assert node.run("apps", "exec", "second", "--", "printenv", "TOOL_HOME").out == f"{prefix}/share\n"
+    assert PASSWORD.encode() not in Path(f"/proc/{node.pid}/cmdline").read_bytes()
     assert not [path for path in prefix.rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()]
 
 

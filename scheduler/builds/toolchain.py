@@ -73,8 +73,8 @@ class Toolchain:
         """Make a command run the packages' activation scripts first, inside its sandbox."""
         if not self.has_scripts:
             return tuple(command)
-        shell = ("/bin/bash", "--norc") if os.access("/bin/bash", os.X_OK) else ("/bin/sh",)
-        return (*shell, "-c", _ACTIVATE, "activate", *command)
+        shell = ("/bin/bash", "--norc", "-c") if os.access("/bin/bash", os.X_OK) else ("/bin/sh", "-c")
+        return (*shell, _ACTIVATE, "activate", *command)
 
 
 def load_toolchain(folder: Path, name: str) -> Toolchain:

@@ -206,8 +206,8 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"BackupFailure", "Job", "LostObject", "Upgrade"}
-"""Documents that an idle, healthy mesh of one version never returns."""
+NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock", "Upgrade"}
+"""Documents that an idle, healthy mesh of one version, whose apps use no packages, never returns."""
 
 MAYBE_MET = {"SandboxProblem"}
 """Documents that depend on the machine and the user."""

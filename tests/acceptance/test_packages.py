@@ -13,6 +13,7 @@ from bench.meshes import scratch
 from tests.acceptance.test_untrusted_apps import add_untrusted, ok
 from tests.e2e.cluster import cluster, wait_until
 from tests.tools.conda_channel import PASSWORD, PLACEHOLDER, conda_channel
+from tests.tools.schema_check import misfits_printed
 
 APP = """
 import os, subprocess, sys
@@ -99,7 +100,7 @@ def test_builds_and_replicas_share_an_environment_that_no_app_can_change(node, c
     assert not [path for path in prefix.rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()]
 
 
-def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel, mesh):
+def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel):
     channel.publish("pinned", "1.0")
     folder = project(node, "web", "packages: [pinned]", "pinned")
     ok(node, "deploy", folder)
@@ -110,7 +111,14 @@ def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel, me
     ok(node, "apps", "rollback", "web")
     wait_until("the old version responds", lambda: page(node, "web").startswith("pinned 1.0 "))
     assert ok(node, "apps", "packages", "web").split()[-3:] == ["pinned", "1.0", "0"]
+    assert not misfits_printed("apps packages", node.run("apps", "packages", "web", "--json").out)
 
+
+@pytest.mark.soak
+def test_a_restored_app_gets_its_locked_versions(node, channel, mesh):
+    channel.publish("saved", "1.0")
+    ok(node, "deploy", project(node, "web", "packages: [saved]", "saved"))
+    channel.publish("saved", "1.1")
     archive = str(mesh.folder / "mesh.backup")
     node.environment["FREECLOUD_BACKUP_PASSPHRASE"] = "correct horse battery"
     ok(node, "backup", "create", archive)
@@ -118,7 +126,7 @@ def test_a_release_keeps_its_versions_until_they_are_refreshed(node, channel, me
         other.environment = node.environment
         (restored,) = other.start(1, "--package-mirror", channel.url)
         ok(restored, "backup", "restore", archive)
-        assert page(restored, "web").startswith(f"pinned 1.0 in {restored.home}")
+        assert page(restored, "web").startswith(f"saved 1.0 in {restored.home}")
 
 
 def test_a_failure_names_its_cause_leaves_nothing_and_keeps_the_old_release(node, channel):

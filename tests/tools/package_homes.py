@@ -17,6 +17,7 @@ packages: [word=1]
 versions: {{python: "3"}}
 build: word
 generated_secrets: [KEY]
+resources: {{cpu: 0.05}}
 sticky: true
 http: {{timeout: 5m, max_body: 1Gi}}
 """

@@ -11,7 +11,7 @@ from daemon.apps.detection.build_steps import Step, joined, read_steps, sort_ste
 from daemon.apps.detection.config_files import read_json
 from daemon.apps.detection.database_steps import MIGRATION
 from daemon.apps.detection.languages import COMMANDS
-from daemon.apps.detection.platform_settings import read_platform_variables
+from daemon.apps.detection.platform_settings import give_database_parts, read_platform_variables
 from daemon.apps.detection.project import Draft, Project
 from daemon.apps.detection.python_packages import workspace_members
 from daemon.apps.detection.service import Service, apply_commands, apply_health_path, apply_postdeploy, apply_variables
@@ -30,6 +30,7 @@ def complete(
         inner: The app's folder in the project.
         migrates: Whether the app migrates its database, which it does unless it shares that of another.
     """
+    give_database_parts(draft, service, secrets)
     for key in COMMAND_KEYS:
         draft.rewrite(key, without_runner)
     if draft.language == "go" and draft.given_command and service.build is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from daemon.apps.detection.project import Draft
 from daemon.apps.detection.service import RENDER_URL, Service, warn_of_public_key
@@ -23,6 +23,9 @@ _HOSTS = re.compile(
 )
 _HOSTS_ELSEWHERE = re.compile(r"""env[\w.]*+[(\[]\s*+["']([A-Z_]{0,40}ALLOWED_HOSTS)["'](.{0,200})""", re.DOTALL)
 _DEFAULT_HOSTS = re.compile(r"""\s*+,\s*+(?:default=)?(\[[^\]]*\]|"[^"]*"|'[^']*')""")
+_DATABASE_PART = re.compile(
+    r"""["'](NAME|USER|PASSWORD|HOST|PORT)["']\s*+:\s*+[\w.]++[(\[]\s*+["']([A-Z_][A-Z0-9_]{0,99})["']([^\n]{0,200})"""
+)
 _OWN_KEY = re.compile(r"(FLASK_|APP_|SESSION_)?SECRET(_KEY)?|FLASK_(SESSION_)?KEY")
 _TESTS_RENDER = re.compile(r"""["']RENDER["']|\benv\.RENDER\b""")
 
@@ -45,6 +48,28 @@ def read_platform_settings(draft: Draft, settings: str) -> None:
         f"Django's settings for Heroku are not active, because {why}; once they can work, turn them on with "
         "`freecloud apps set NAME env.DYNO=web.1`"
     )
+
+
+def database_parts(settings: str) -> dict[str, str]:
+    """Map the variables from which Django reads a PostgreSQL address, as on Railway, to those that the node sets.
+
+    The result is empty unless the settings have one such database, and no host of their own for it.
+    """
+    engines = re.findall(r"""["']ENGINE["']\s*+:([^\n]{0,200})""", settings)
+    found = _DATABASE_PART.findall(settings.partition("DATABASES")[2])
+    parts = {variable: f"FREECLOUD_DB_{part}" for part, variable, _ in found}
+    has_host = any(part == "HOST" and re.search(r"[a-z]\.[a-z]+[\"']", rest) for part, _, rest in found)
+    is_complete = len(found) == len(parts) == len({*parts.values()}) == 5
+    return parts if len(engines) == 1 and "postgresql" in engines[0] and is_complete and not has_host else {}
+
+
+def give_database_parts(draft: Draft, service: Service, known: Collection[str]) -> None:
+    """Give the app a database through its own variables, unless one of them already has a value."""
+    taken = {*known, *draft.pairs("env"), *service.from_database}
+    if draft.database_parts and draft.may_add_database and not taken & draft.database_parts.keys():
+        draft.add_database(f"the settings read a PostgreSQL address from {', '.join(draft.database_parts)}")
+        service.from_database |= draft.database_parts
+        service.missing = [name for name in service.missing if name not in draft.database_parts]
 
 
 def read_platform_variables(draft: Draft, service: Service, sources: Mapping[str, str]) -> None:

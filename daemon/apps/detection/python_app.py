@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from daemon.apps.detection.platform_settings import RENDER_HOST, read_platform_settings
+from daemon.apps.detection.platform_settings import RENDER_HOST, database_parts, read_platform_settings
 from daemon.apps.detection.project import Choice, Draft, Project
 from daemon.apps.detection.python_packages import Packages, read_packages, workspace_members
 
@@ -207,6 +207,8 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
         draft.add_database("the settings read DATABASE_URL")
     if draft.rules > 1:
         read_platform_settings(draft, settings)
+    if draft.rules > 1 and not reads_url and packages.names & {*DRIVERS}:
+        draft.database_parts = database_parts(settings)
     draft.migration, draft.has_sqlite = migrate, "sqlite" in settings
     if draft.has_database and not draft.given_command:
         draft.choose("release_command", migrate, "it migrates the database once, before each release starts")

@@ -275,3 +275,18 @@ def test_flask_gets_its_own_key_but_not_that_of_another_service(name, generated)
 @given(st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0")) | st.sampled_from(["null", "-", "~"]))
 def test_any_value_survives_being_written_as_yaml(value):
     assert parse(f"name: a\ncommand: b\nenv: {yaml_of({'NULL': value})}\n").env == (("NULL", value),)
+
+
+@pytest.mark.parametrize(
+    ("default", "secrets", "gets_database"),
+    [("", (), True), (", 'localhost'", (), True), (", 'db.example.test'", (), False), ("", ("PGHOST",), False)],
+)
+def test_django_gets_the_parts_of_a_database_address_unless_it_has_its_own(default, secrets, gets_database):
+    parts = "".join(f"'{part}': os.environ['PG{part}'],\n" for part in ("NAME", "USER", "PASSWORD", "PORT"))
+    host = f"'HOST': os.getenv('PGHOST'{default})"
+    settings = f"DATABASES = {{'default': {{\n'ENGINE': 'django.db.backends.postgresql',\n{parts}{host}}}}}"
+    files = {**DJANGO, "requirements.txt": "django\ngunicorn\npsycopg", "site_/settings.py": settings}
+    found = manifest(files, secrets=secrets)
+    assert found.has_database == gets_database
+    for command in (found.command, found.release_command):
+        assert ('PGHOST="$FREECLOUD_DB_HOST"' in command) == gets_database

@@ -46,7 +46,7 @@ class _BuildLock:
 
 @dataclass(slots=True)
 class _Inputs:
-    """What a build gets besides its plan, and the key that names its result."""
+    """The inputs of a build besides its plan, and the key that names its result."""
 
     key: str
     secret_values: Mapping[str, str]

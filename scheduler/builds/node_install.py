@@ -33,7 +33,7 @@ cat "$TMPDIR/package.original" >package.json && exit $status
 """
 
 WITH_DEV = {"npm": {"npm_config_include": "dev"}, "pnpm": {"npm_config_production": "false"}, "yarn": {}}
-"""What an install passes on to the project's scripts, for nested installs such as `cd client && npm ci`."""
+"""Settings that an install gives the project's scripts, for nested installs such as `cd client && npm ci`."""
 
 _ADD_NODE = 'add `versions: {nodejs: "22"}` to app.yaml'
 _WRONG_VERSION = re.compile(

@@ -155,7 +155,7 @@ class Packages:
 
 @dataclass(frozen=True, slots=True)
 class Http:
-    """How the ingress treats an app's requests. A limit of 0 stands for the node's own."""
+    """The ingress settings for an app's requests. A limit of 0 stands for the node's own."""
 
     sticky: bool = False
     timeout_s: float = 0.0
@@ -164,7 +164,7 @@ class Http:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where a release came from, for its history."""
+    """The origin of a release, for its history."""
 
     commit: str = ""  # of the git repository that held the source
     is_dirty: bool | None = None  # the source differed from that commit; None if unknown

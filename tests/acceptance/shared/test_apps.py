@@ -382,7 +382,7 @@ def test_a_replica_that_ends_is_started_again_and_counted(app: App) -> None:
 @pytest.mark.soak
 def test_one_that_keeps_ending_is_given_up_when_the_manifest_says_so(app: App) -> None:
     restart = {"backoff": "100ms..200ms", "give_up_after": 2}
-    assert app.deploy("crash", restart=restart, rollout={"deadline": "1s"}).status == 1
+    assert app.deploy("crash", restart=restart).status == 1
     wait_until("it is given up", lambda: "gave up restarting: exit status 1" in worked(app.apps("why")))
 
 

@@ -52,6 +52,8 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         stop=manifest.stop,
         packages=manifest.packages,
         request_timeout_s=manifest.http.timeout_s,
+        volumes=manifest.volumes,
+        uses=manifest.network.uses,
     )
 
 

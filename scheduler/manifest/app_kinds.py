@@ -70,6 +70,10 @@ def read_kind(top: Section, runtime: str) -> AppKind:
             "does not apply to a worker, which has no port",
             "use `kind: web`",
         )
+    if kind is AppKind.SERVICE:
+        if runtime == STATIC:
+            raise mistake(top.node_of("kind"), "a static site cannot be a service", hint="remove `kind: service`")
+        _refuse(top, ("domains", "sticky", "http"), "does not apply to a service, which has no URL", "use `kind: web`")
     return kind
 
 

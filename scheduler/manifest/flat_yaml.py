@@ -18,7 +18,7 @@ from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Seq
 SECTIONS = ("env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http")
 """The keys whose entries are settings of their own."""
 
-LISTS = ("secrets", "generated_secrets", "domains", "packages", "cron")
+LISTS = ("secrets", "generated_secrets", "domains", "packages", "cron", "uses", "publish")
 COMMANDS = ("command", "build", "release_command")
 FLAGS = ("database", "exclusive", "untrusted", "spa", "public", "sticky", "rollout.rollback")
 FIXED = {"name": "deploy the app under the new name", "source": "change it in app.yaml, and deploy"}
@@ -90,7 +90,7 @@ def _value(key: str, value: str) -> str:
     """Write a value as YAML. It is parsed first if it has a structure, so that it cannot add other keys."""
     if key in FLAGS and _FLAG.fullmatch(value):
         return value.lower()
-    if key in (*LISTS, "database") and value.lstrip().startswith(("[", "{")):
+    if key in (*LISTS, "database", "volumes") and value.lstrip().startswith(("[", "{")):
         try:
             return _written(read_tree(value))
         except ManifestError as error:

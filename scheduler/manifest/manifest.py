@@ -41,6 +41,12 @@ PACKAGES_LEVEL = 23
 SETTINGS_LEVEL = 23
 """The feature level that adds stored settings, a release's origin, and stopped apps."""
 
+VOLUMES_LEVEL = 24
+"""The feature level that adds `volumes`."""
+
+SERVICES_LEVEL = 24
+"""The feature level that adds `kind: service`, `port`, `uses` and `publish`."""
+
 DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -54,6 +60,10 @@ EXCLUSIVE_GRACE_S = 3.0
 MIB = 1024 * 1024
 STATIC = "static"
 CRON_TIMEOUT_S = 600.0
+DEFAULT_PORT = 80
+USES_MAX = 64
+VOLUMES_MAX = 8
+VOLUME_NAME = r"[a-z0-9]([a-z0-9-]{0,28}[a-z0-9])?"
 
 DATABASE = "database:"
 """What the secret with the database access of an app is called, and then by the app: no secret of a user's can be. It
@@ -82,6 +92,7 @@ Pairs = tuple[tuple[str, str], ...]
 class AppKind(Enum):
     WEB = "web"
     WORKER = "worker"  # has no port and no URL
+    SERVICE = "service"  # has a TCP port and no URL
 
 
 class Spread(Enum):
@@ -163,6 +174,28 @@ class Http:
 
 
 @dataclass(frozen=True, slots=True)
+class VolumeSpec:
+    """One entry of the manifest's `volumes`: a folder that outlives the app's replicas."""
+
+    name: str
+    path: str  # relative to the app's folder
+    is_file: bool = False  # `path` is one file, which the volume holds under its base name
+    size_bytes: int = 1024 * MIB
+    snapshot_s: float = 900.0  # the interval between snapshots; 0: only on request
+    pause: bool = True  # pause the app for a snapshot, which makes it consistent
+    failover_s: float = 0.0  # recover on another node after this time; 0: only on request
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """An app's TCP connections other than HTTP requests through the ingress."""
+
+    port: int = DEFAULT_PORT  # at which other apps reach it; the process listens on $PORT
+    uses: Pairs = ()  # host names, and the apps that they lead to
+    publish: tuple[tuple[int, int], ...] = ()  # ports of the nodes, and the app's ports that they lead to
+
+
+@dataclass(frozen=True, slots=True)
 class Origin:
     """The origin of a release, for its history."""
 
@@ -225,10 +258,21 @@ def _add_level_23(fields: list[Any]) -> list[Any]:
     return [*add_packages(fields), [False, 0.0, 0], [], [], ["", None, False, 0, None]]
 
 
+def _add_volumes_and_network(fields: list[Any]) -> list[Any]:
+    return [*fields, [], [80, [], []]]
+
+
 @MANIFEST.message(
     "app.manifest",
-    version=6,
-    upgrades={1: _add_app_kinds, 2: _add_public_and_hosted, 3: _add_autoscale, 4: add_stop, 5: _add_level_23},
+    version=7,
+    upgrades={
+        1: _add_app_kinds,
+        2: _add_public_and_hosted,
+        3: _add_autoscale,
+        4: add_stop,
+        5: _add_level_23,
+        6: _add_volumes_and_network,
+    },
 )
 @dataclass(frozen=True, slots=True)
 class Manifest:
@@ -266,6 +310,13 @@ class Manifest:
     generated_secrets: tuple[str, ...] = ()  # the app's own secrets that a deploy fills with random values
     stored: tuple[tuple[str, str | None], ...] = field(default=(), compare=False)  # see `scheduler.manifest.drafts`
     origin: Origin = field(default=Origin(), compare=False)
+    volumes: tuple[VolumeSpec, ...] = ()  # sorted by name
+    network: Network = Network()
+
+    @property
+    def failover_s(self) -> float:
+        """How long the node of the app's volumes must be down before they are recovered elsewhere; 0 for never."""
+        return self.volumes[0].failover_s if self.volumes else 0.0
 
     @property
     def has_build(self) -> bool:
@@ -341,6 +392,14 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    services = {
+        "kind: service": manifest.kind is AppKind.SERVICE,
+        "uses": manifest.network.uses,
+        "publish": manifest.network.publish,
+        "port": manifest.network != Network(),
+    }
+    _require_level(services, level, SERVICES_LEVEL)
+    _require_level({"volumes": manifest.volumes}, level, VOLUMES_LEVEL)
     recent = {
         "packages": manifest.packages.listed,
         "versions": manifest.packages.versions,

@@ -39,8 +39,10 @@ from scheduler.manifest.manifest_fields import (
     pairs_of,
     text_of,
 )
+from scheduler.manifest.network import with_network
 from scheduler.manifest.packages import read_packages
 from scheduler.manifest.stop import read_stop
+from scheduler.manifest.volumes import with_volumes
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, describe, mistake, read_tree
 
 TEXT_BYTES_MAX = 64 * 1024
@@ -57,7 +59,7 @@ KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
     "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop", "packages", "versions", "sticky",
-    "http", "generated_secrets",
+    "http", "generated_secrets", "volumes", "port", "uses", "publish",
 )  # fmt: skip
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -135,7 +137,9 @@ def _completed(top: Section, manifest: Manifest) -> Manifest:
         hint = "remove public, or use `kind: web`"
         raise mistake(top.node_of("public"), "public does not apply to a worker, which has no port", hint=hint)
     manifest = _with_bucket(top, manifest) if top.has("bucket") else manifest
-    return _with_autoscale(top, manifest) if top.has("autoscale") else manifest
+    manifest = _with_autoscale(top, manifest) if top.has("autoscale") else manifest
+    manifest = with_volumes(top, manifest) if top.has("volumes") else manifest
+    return with_network(top, manifest)
 
 
 def _with_bucket(top: Section, manifest: Manifest) -> Manifest:

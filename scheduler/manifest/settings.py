@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import Autoscaling, CronJob, Manifest, show_duration
+from scheduler.manifest.manifest import DEFAULT_PORT, Autoscaling, CronJob, Manifest, Pairs, VolumeSpec, show_duration
 
 VARIABLE = "env."
 """Begins the key of a variable, whose value not every caller may see."""
@@ -76,9 +76,14 @@ def _running(manifest: Manifest) -> dict[str, str]:
 
 def _attached(manifest: Manifest) -> dict[str, str]:
     database = "true" if manifest.has_database else manifest.database_app
+    network = manifest.network
     return {
         "database": f"{{engine: {manifest.engine}}}" if manifest.engine else database,
         "bucket": manifest.bucket,
+        "volumes": f"{{{', '.join(map(_volume, manifest.volumes))}}}" if manifest.volumes else "",
+        "port": "" if network.port == DEFAULT_PORT else str(network.port),
+        "uses": _uses(network.uses),
+        "publish": ", ".join(str(outer) for outer, _ in network.publish),
         "secrets": ", ".join(name for name in manifest.secrets if ":" not in name),
         "generated_secrets": ", ".join(manifest.generated_secrets),
     }
@@ -143,6 +148,23 @@ def _package(name: str, wanted: str) -> str:
 def _job(job: CronJob) -> str:
     fields = {"name": job.name, "schedule": job.schedule, "command": job.command}
     return json.dumps(fields | {"timeout": show_duration(job.timeout_s)}, ensure_ascii=False)
+
+
+def _volume(volume: VolumeSpec) -> str:
+    fields = {
+        "file" if volume.is_file else "path": json.dumps(volume.path, ensure_ascii=False),
+        "size": _size(volume.size_bytes),
+        "snapshots": show_duration(volume.snapshot_s) if volume.snapshot_s else "off",
+        "pause": "" if volume.pause else "false",
+        "failover": show_duration(volume.failover_s) if volume.failover_s else "",
+    }
+    return f"{volume.name}: {{{', '.join(f'{key}: {value}' for key, value in fields.items() if value)}}}"
+
+
+def _uses(uses: Pairs) -> str:
+    if all(host == app for host, app in uses):
+        return ", ".join(app for _, app in uses)
+    return f"{{{', '.join(f'{host}: {app}' for host, app in uses)}}}"
 
 
 def _shown(value: str | None) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 from mesh.versioned import Codec
-from scheduler.manifest.manifest import Packages, Stop, add_packages, add_stop
+from scheduler.manifest.manifest import Packages, Stop, VolumeSpec, add_packages, add_stop
 
 RUNTIME = Codec()
 """The codec of everything below."""
@@ -49,7 +49,16 @@ def add_packages_and_timeout(plan: list[Any]) -> list[Any]:
     return [*add_packages(plan), 0.0]
 
 
-@RUNTIME.message("runner.plan", version=5, upgrades={2: _with_app_kinds, 3: add_stop, 4: add_packages_and_timeout})
+def add_volumes_and_uses(plan: list[Any]) -> list[Any]:
+    """Upgrade the stored fields of a replica's plan from before `volumes` and `uses`."""
+    return [*plan, [], []]
+
+
+@RUNTIME.message(
+    "runner.plan",
+    version=6,
+    upgrades={2: _with_app_kinds, 3: add_stop, 4: add_packages_and_timeout, 5: add_volumes_and_uses},
+)
 @dataclass(frozen=True, slots=True)
 class ReplicaPlan:
     """All that is needed to run one replica, taken from its assignment, release and manifest; secrets by name only."""
@@ -80,6 +89,8 @@ class ReplicaPlan:
     stop: Stop = field(default_factory=Stop)
     packages: Packages = field(default_factory=Packages)
     request_timeout_s: float = 0.0  # `http.timeout`; a stopping replica waits at least this long for open requests
+    volumes: tuple[VolumeSpec, ...] = ()
+    uses: tuple[tuple[str, str], ...] = ()  # host names, and the apps that they lead to
 
     @property
     def has_build(self) -> bool:
@@ -107,14 +118,19 @@ def _record_with_app_kinds(fields: list[Any]) -> list[Any]:
 
 @RUNTIME.message(
     "runner.record",
-    version=5,
+    version=6,
     upgrades={
         1: _with_start_s_max,
         2: _record_with_app_kinds,
         3: lambda fields: [add_stop(fields[0]), *fields[1:]],
         4: lambda fields: [add_packages_and_timeout(fields[0]), *fields[1:]],
+        5: lambda fields: [add_volumes_and_uses(fields[0]), *fields[1:]],
     },
-    downgrades={3: lambda fields: [fields[0][:-1], *fields[1:]], 4: lambda fields: [fields[0][:-2], *fields[1:]]},
+    downgrades={
+        3: lambda fields: [fields[0][:-1], *fields[1:]],
+        4: lambda fields: [fields[0][:-2], *fields[1:]],
+        5: lambda fields: [fields[0][:-2], *fields[1:]],
+    },
 )
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:

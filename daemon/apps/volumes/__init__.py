@@ -1,0 +1,1 @@
+"""Runs the snapshots, moves and restores of the volumes on this node."""

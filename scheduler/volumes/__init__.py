@@ -1,0 +1,1 @@
+"""Volumes: folders that outlive an app's replicas, with their snapshots and moves."""

@@ -17,8 +17,10 @@ import trio
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_autoscale import Autoscale, for_autoscale
 from consensus.ledger.ledger_entries import Entry, PutRelease, RemoveApp, ScaleApp, SetApp
+from consensus.ledger.ledger_ports import with_ports
 from consensus.ledger.ledger_runs import ReplaceRelease, RestartApp, SwitchApp, for_runs
 from consensus.ledger.records import App, Assignment, Release, ReleaseState
+from consensus.proposals.refusal_texts import error_of
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.dataclass import dataclass
@@ -392,7 +394,7 @@ class Scheduler:
             if base is not None and self._level() >= SETTINGS_LEVEL:
                 entry = for_runs(ReplaceRelease(release, replicas, base.number, base.created_ms))
             try:
-                committed = await self._ledger.propose(entry, deadline=deadline)
+                committed = await self._ledger.propose(with_ports(entry, manifest.network.publish), deadline=deadline)
             except ConflictError:
                 if attempt == RETRIES - 1:
                     raise
@@ -409,6 +411,8 @@ class Scheduler:
     def _check(self, manifest: Manifest) -> None:
         fit_to_level(manifest, self._level())
         check_shared_database(self._ledger.state, manifest)
+        if taken := self._ledger.state.ports.check_claim(manifest.name, dict(manifest.network.publish)):
+            raise error_of(taken)
         own = manifest.created_secrets
         unset = [name for name in manifest.secrets if name not in own and name not in self._ledger.state.secrets]
         if unset:

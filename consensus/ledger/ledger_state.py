@@ -52,6 +52,7 @@ from consensus.ledger.ledger_facts import (
 )
 from consensus.ledger.ledger_hosted import HostedState
 from consensus.ledger.ledger_packages import PackagesState
+from consensus.ledger.ledger_ports import PortsState
 from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
@@ -104,6 +105,7 @@ class LedgerState:
         self.hosted = self.hosted_part.nodes
         """The active members that run in a provider's container."""
         self.packages = PackagesState(lambda: self._facts)
+        self.ports = PortsState(lambda: self._facts, self.runs.is_stopped, self.run)
         self.sites = SitesState(lambda: self._facts)
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
@@ -121,6 +123,7 @@ class LedgerState:
             self.sleep,
             self.sites,
             self.packages,
+            self.ports,
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
@@ -273,6 +276,8 @@ class LedgerState:
             proposer = self._facts.active(context.proposer)
             if proposer is None or not proposer.trusted:
                 return refused("proposer", "only a trusted member proposes", context.proposer)
+        if self.ports.releases and (taken := self.ports.check_entry(entry)):
+            return taken
         if isinstance(entry, ForPart):
             if entry.part not in self._parts:
                 raise UpgradeNeeded(f"the cluster state contains unknown data {entry.part!r}", hint="upgrade this node")
@@ -293,6 +298,7 @@ class LedgerState:
         if isinstance(entry, RemoveApp) and is_done(result):
             self.runs.remove_app(entry.name)
             self.autoscale.remove_app(entry.name)
+            self.ports.prune()
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)
         return result

@@ -59,6 +59,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
 
 PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages"}
 PARTS_LEFT_OUT = {
+    "ports": DERIVED,  # from the manifests of the restored releases
     **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),
     **dict.fromkeys(("alerts", "autoscale"), HISTORY),  # the rules of autoscaling are in the manifest
 }

@@ -36,6 +36,7 @@ from scheduler.bundles.transfer import BundleExchange
 from scheduler.ingress.ingress import Ingress
 from scheduler.runtimes.sandbox_report import SandboxReport
 from scheduler.service import Scheduler
+from scheduler.services.connector import ServiceConnector
 from storage.chunks.lazy_store import LazyChunkStore
 from storage.maintenance.audit import ReplicaAudit
 from storage.maintenance.backlog import RepairBacklog
@@ -67,6 +68,7 @@ class Services(NodeCore):
     app_databases: AppDatabases
     exec: AppExec
     ingress: Ingress
+    connector: ServiceConnector
     domains: Domains
     files: Files
     versions: Versions

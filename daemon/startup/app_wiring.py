@@ -81,9 +81,12 @@ from scheduler.ingress.tunnel_forwarding import register_detour, way_round
 from scheduler.ingress.tunnel_handler import register_landing
 from scheduler.ingress.upstreams import MeshUpstreams
 from scheduler.leader import SchedulerLeader
+from scheduler.manifest.manifest import SERVICES_LEVEL
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first
+from scheduler.services.connector import ServiceConnector
+from scheduler.services.tunnels import ServiceTunnels
 from storage.objects.versions import Versions
 
 READMISSION_S = 10.0
@@ -312,6 +315,9 @@ class AppServices:
         )
         register_landing(mesh.server, self._local)
         register_detour(mesh.server, mesh.peers, self._local)
+        tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, detour, self._has_services)
+        tunnels.register(mesh.server)
+        self._connector = ServiceConnector(self._ingress, tunnels, mesh.rng)
         register_link_report(mesh.server, mesh.peers)
         self._ingress.set_wake(self._sleep.wake_for_request)
         self._routes = RouteWatcher(
@@ -332,6 +338,11 @@ class AppServices:
             is_gateway=bool(mesh.config.network.public_url),
             note=mesh.events.add,
         )
+
+    def _has_services(self, node_id: NodeId) -> bool:
+        state = self._mesh.ledger.state
+        member = state.members.get(node_id)
+        return bool(member and member.trusted and state.mesh and state.mesh.feature_level >= SERVICES_LEVEL)
 
     def _set_routes(self, routes: RouteTable) -> None:
         members, views = self._mesh.ledger.state.members, self._mesh.views.view()
@@ -480,6 +491,7 @@ class AppServices:
             app_databases=self._app_databases,
             exec=self._exec,
             ingress=self._ingress,
+            connector=self._connector,
             domains=self._domains,
             files=self._storage.files,
             chunks=self._storage.chunks,

@@ -132,6 +132,11 @@ class SocketByteStream:
             self._sock.close()
         await trio.lowlevel.checkpoint()
 
+    def abort(self) -> None:
+        """Make `aclose` reset the connection."""
+        if self._sock.fileno() >= 0:
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
     async def send_at_once(self, data: bytes) -> int:
         """Write without blocking and return the number of bytes sent."""
         await self._take_turn()

@@ -100,8 +100,9 @@ class Ingress:
         self.balancer.keep_only(targets)
         self.pool.drop_others(targets)
         self._all.reroute(routes)
-        self._public.reroute(replace(routes, apps=routes.public))
-        self.demands.follow([name for name, route in routes.apps.items() if route.scaling is not None])
+        self._public.reroute(replace(routes, apps=routes.public, endpoints={}))
+        scaled = (*routes.apps.values(), *(endpoint.route for endpoint in routes.endpoints.values()))
+        self.demands.follow({route.name for route in scaled if route.scaling is not None})
         self._shortcut.meters = self.demands.meters
         self._share()
         if self._holding is not None:

@@ -83,6 +83,9 @@ class IngressResponder:
         if asked is not None:
             self._app = asked.app
             title, hint = f"app {asked.app} not found", "run `freecloud apps list` to see all apps"
+            if (endpoint := self._context.routes.endpoints.get(asked.app)) is not None:
+                title = f"app {asked.app} is a private service and has no URL"
+                hint = f"add `uses: [{asked.app}]` to an app, or run `freecloud proxy {asked.app} {endpoint.ports[0]}`"
             await self._answer(End.NO_APP, 404, title, "ingress.no-app", hint=hint)
             return
         title = "this URL does not match any app"

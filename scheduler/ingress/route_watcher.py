@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from dataclasses import replace
+from functools import partial
 from typing import Any, Protocol
 
 import trio
@@ -14,8 +16,8 @@ from gossip.members import MemberState
 from gossip.record import ReplicaReport
 from gossip.view import MemberView
 from mesh.names import NodeId
-from scheduler.ingress.routes import ReportedReplicas, RouteTable, Scaling, build_routes
-from scheduler.manifest.manifest import AppKind, Http, decode_manifest
+from scheduler.ingress.routes import Endpoint, ReportedReplicas, RouteTable, Scaling, build_routes
+from scheduler.manifest.manifest import AppKind, Http, Manifest, decode_manifest
 
 SERVING = frozenset((MemberState.ALIVE, MemberState.SUSPECT))
 """States in which a node's replicas may be asked; one that is down, left or away is not."""
@@ -106,11 +108,13 @@ class RouteWatcher:
         releases = state.releases
         manifests = {key: decode_manifest(releases[key].manifest) for key in used if key in releases}
         workers = {key for key, manifest in manifests.items() if manifest.kind is AppKind.WORKER}
-        public = {key for key, manifest in manifests.items() if manifest.public} - workers
+        services = {key for key, manifest in manifests.items() if manifest.kind is AppKind.SERVICE}
+        public = {key for key, manifest in manifests.items() if manifest.public} - workers - services
         scaling = {
             name: Scaling(app.replicas, manifest.autoscale.max)
             for name, app in state.apps.items()
-            if (manifest := manifests.get((name, app.current))) and manifest.autoscale and manifest.kind is AppKind.WEB
+            if (manifest := manifests.get((name, app.current))) and manifest.autoscale
+            if manifest.kind is not AppKind.WORKER
             if not state.runs.is_stopped(name)  # a request neither waits for it nor wakes it
         }
         http = {
@@ -118,9 +122,30 @@ class RouteWatcher:
             for name, app in state.apps.items()
             if (manifest := manifests.get((name, app.current))) and manifest.http != Http()
         }
-        return build_routes(state.apps, state.assignments, nodes, workers, public, self._sleepers(), scaling, http)
+        build = partial(build_routes, assignments=state.assignments, nodes=nodes, sleepers=self._sleepers())
+        with_url = {name: app for name, app in state.apps.items() if (name, app.current) not in services}
+        table = build(with_url, workers=workers | services, public=public, scaling=scaling, http=http)
+        with_port = build(state.apps, workers=workers, scaling=scaling) if services else table
+        return replace(table, endpoints=_endpoints(with_port, state.apps, manifests))
 
     async def _listen(self, channel: trio.MemoryReceiveChannel[Any]) -> None:
         """Every message means the same, look again; many at once are looked at once."""
         async for _ in channel:
             self._woken.set()
+
+
+def _endpoints(
+    table: RouteTable, apps: Mapping[str, App], manifests: Mapping[tuple[str, int], Manifest]
+) -> dict[str, Endpoint]:
+    ports: dict[str, set[int]] = {}
+    for (name, _), manifest in manifests.items():
+        if manifest.kind is not AppKind.WORKER:
+            ports.setdefault(name, set()).add(manifest.network.port)
+    found = {}
+    for name, route in table.apps.items():
+        if (current := manifests.get((name, apps[name].current))) and not route.is_worker:
+            port = current.network.port
+            is_metered = route.scaling is not None and bool(current.autoscale and current.autoscale.requests)
+            is_service = current.kind is AppKind.SERVICE
+            found[name] = Endpoint(route, (port, *sorted(ports[name] - {port})), is_service, is_metered)
+    return found

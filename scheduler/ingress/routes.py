@@ -70,6 +70,15 @@ class AppRoute:
         return self.scaling is not None and not self.scaling.replicas
 
 
+class Endpoint(NamedTuple):
+    """The replicas and ports of a web app or a service, for TCP connections that name the app and a port."""
+
+    route: AppRoute
+    ports: tuple[int, ...]  # the current release's first; a rollout may have another
+    is_service: bool = False
+    is_metered: bool = False  # it is autoscaled by requests
+
+
 @dataclass(frozen=True, slots=True)
 class RouteTable:
     """The reverse proxy's snapshot of which replicas can serve each app."""
@@ -77,6 +86,7 @@ class RouteTable:
     apps: Mapping[str, AppRoute] = field(default_factory=dict)
     public: Mapping[str, AppRoute] = field(default_factory=dict)  # the part that gateways serve
     fallback: tuple[Target, ...] = ()  # on an untrusted gateway, the trusted nodes that take other requests
+    endpoints: Mapping[str, Endpoint] = field(default_factory=dict)  # services are only here, and not in `apps`
 
     def targets(self) -> frozenset[Target]:
         """All that may get a request."""

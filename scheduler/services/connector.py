@@ -1,0 +1,185 @@
+"""Opens a TCP connection to a healthy replica of an app, on this node or through a tunnel."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, nullcontext
+
+import trio
+
+from mesh.errors import ExhaustedError, FreecloudError, MissingError, UnavailableError
+from scheduler.ingress.context import WAKE_HOLD_S
+from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.routes import AppRoute, Endpoint, Target
+from scheduler.services.streams import DuplexStream, splice
+from scheduler.services.tunnels import ServiceTunnels
+
+__all__ = ["DuplexStream", "ServiceConnector", "splice"]
+
+CONNECT_S = 5.0
+"""The time to find a replica that accepts, including the wait for one that is starting."""
+
+TRY_S = 2.0
+"""The part of that time for one replica, so that a silent node does not use all of it."""
+
+WAITING_MAX = 1000
+"""Connections that wait for a replica to start, for all apps together."""
+
+CHECK_EVERY_S = 0.1
+
+
+class ServiceConnector:
+    """Connects to apps by name and port. The caller decides who may do so.
+
+    Args:
+        ingress: Has the current routes and the load meters, and wakes apps and nodes.
+    """
+
+    def __init__(self, ingress: Ingress, tunnels: ServiceTunnels, rng: random.Random) -> None:
+        self._ingress = ingress
+        self._tunnels = tunnels
+        self._rng = rng
+        self._waiting = 0
+        self._waking: set[str] = set()
+
+    def check(self, app: str, port: int) -> Endpoint:
+        """Check in the route table that a connection can succeed, now or once a replica has started.
+
+        Raises:
+            MissingError: The app does not exist, or has no such port.
+            UnavailableError: It has no healthy replica, and none is about to start.
+        """
+        endpoint = self._endpoint(app, port)
+        route = endpoint.route
+        if not (route.ready or route.suspected or route.coming or _can_wake(route)):
+            raise _no_replica(app)
+        return endpoint
+
+    def direct_port(self, endpoint: Endpoint) -> int | None:
+        """Return the loopback port of a healthy local replica, unless the app's connections must be counted."""
+        if endpoint.is_metered:
+            return None
+        ports = [port for target in endpoint.route.ready if (port := self._tunnels.local_port(target))]
+        return self._rng.choice(ports) if ports else None
+
+    @asynccontextmanager
+    async def connect(self, app: str, port: int) -> AsyncIterator[DuplexStream]:
+        """Connect to a replica, preferably a local one, and close the stream at the end. Wakes an app that is at zero.
+
+        Raises:
+            FreecloudError: As `check` does, or no replica accepted. Nothing was sent.
+        """
+        endpoint = self.check(app, port)
+        with self._metered(app, endpoint.is_service) if endpoint.is_metered else nullcontext():
+            stream = await self._open(app, port)
+            try:
+                yield stream
+            finally:
+                await stream.aclose()
+
+    def _endpoint(self, app: str, port: int) -> Endpoint:
+        routes = self._ingress.routes
+        endpoint = routes.endpoints.get(app)
+        if endpoint is None and app in routes.apps:
+            hint = "give it `kind: service` and a `port`"
+            raise MissingError(f"app {app} is a worker and has no port", hint=hint, code="app.no-port")
+        if endpoint is None:
+            raise MissingError(f"app {app} not found", hint="run `freecloud apps list` to see all apps")
+        if port not in endpoint.ports:
+            right = endpoint.ports[0]
+            hint = f"connect to port {right}, or set `port: {port}` in its app.yaml"
+            raise MissingError(
+                f"app {app} has no port {port}", why=f"its port is {right}", hint=hint, code="app.no-port"
+            )
+        return endpoint
+
+    async def _open(self, app: str, port: int) -> DuplexStream:
+        began = trio.current_time()
+        deadline = began + CONNECT_S
+        tried: set[Target] = set()
+        failure: FreecloudError | None = None
+        while trio.current_time() < deadline:
+            endpoint = self._endpoint(app, port)
+            route = endpoint.route
+            if (target := self._choose(endpoint, tried)) is not None:
+                tried.add(target)
+                try:
+                    return await self._tunnels.open(target, deadline=trio.current_time() + TRY_S)
+                except FreecloudError as error:
+                    failure = error
+                    continue
+            if _can_wake(route):
+                deadline = began + WAKE_HOLD_S
+            elif not route.coming:
+                break
+            failure = await self._wait(route) or failure
+        if failure is None or isinstance(failure, ExhaustedError):
+            raise failure or _no_replica(app)
+        what = f"no replica of {app} could be reached"
+        raise UnavailableError(what, why=str(failure), hint=_why_hint(app), code="app.no-replica") from failure
+
+    def _choose(self, endpoint: Endpoint, tried: set[Target]) -> Target | None:
+        route = endpoint.route
+        local = [target for target in route.ready if self._tunnels.is_local(target)]
+        # An app that scales by its connections needs them on all of its replicas.
+        spreads = endpoint.is_metered and endpoint.is_service
+        for targets in (() if spreads else local, route.ready, route.suspected):
+            if untried := [target for target in targets if target not in tried]:
+                return self._rng.choice(untried)
+        return None
+
+    async def _wait(self, route: AppRoute) -> FreecloudError | None:
+        """Wake the app or its node, and wait a moment. Return the error of a failed attempt to wake."""
+        if self._waiting >= WAITING_MAX:
+            what, why = f"too many connections are waiting for {route.name} to start", f"the limit is {WAITING_MAX}"
+            raise ExhaustedError(what, why=why, code="limit.service-connections")
+        self._waiting += 1
+        try:
+            failure = await self._wake(route)
+            await trio.sleep(CHECK_EVERY_S)
+            return failure
+        finally:
+            self._waiting -= 1
+
+    async def _wake(self, route: AppRoute) -> FreecloudError | None:
+        wake_node, wake_app = self._ingress.context.wake, self._ingress.wake_app
+        if wake_node is not None:
+            any(wake_node(node, route.name) for node in route.sleeping)
+        if not route.is_at_zero or wake_app is None or route.name in self._waking:
+            return None
+        self._waking.add(route.name)
+        try:
+            await wake_app(route.name)
+        except FreecloudError as error:
+            return error
+        finally:
+            self._waking.discard(route.name)
+        return None
+
+    @contextmanager
+    def _metered(self, app: str, is_service: bool) -> Iterator[None]:
+        """Count a service's connection as a request in flight. One to a web app only keeps it from scaling to zero."""
+        meter = self._ingress.demands.meters[app]
+        meter.begin(trio.current_time())
+        if not is_service:
+            meter.add_waiting(trio.current_time(), -1)
+        try:
+            yield
+        finally:
+            if is_service:
+                meter.add_waiting(trio.current_time(), -1)
+            meter.close()
+
+
+def _can_wake(route: AppRoute) -> bool:
+    """Return whether a replica may become ready because of a connection, which can take long."""
+    return bool(route.sleeping) or (route.scaling is not None and not route.ready and not route.is_failing)
+
+
+def _no_replica(app: str) -> UnavailableError:
+    return UnavailableError(f"{app} has no healthy replica", hint=_why_hint(app), code="app.no-replica")
+
+
+def _why_hint(app: str) -> str:
+    return f"run `freecloud apps why {app}` for details"

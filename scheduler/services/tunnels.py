@@ -1,0 +1,154 @@
+"""Carries service connections to one replica: over loopback, through a tunnel, or through a third node.
+
+Unlike ingress connections, these are not counted for draining. They may stay open for days, so a replica or a node that
+stops does not wait for them. As with ingress tunnels, the header names a replica and never an address.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+
+import trio
+
+from mesh.errors import ExhaustedError, RefusedError
+from mesh.names import NodeId, Role
+from mesh.peers.peers import Peers
+from mesh.rpc.server import Caller, RpcServer
+from mesh.rpc.tunnel import Tunnel
+from scheduler.ingress.local import open_loopback
+from scheduler.ingress.routes import Target
+from scheduler.ingress.tunnel_handler import CONNECT_S
+from scheduler.ingress.upstreams import ROUND_KIND, TUNNEL_KIND
+from scheduler.runtimes.messages import RUNTIME, TunnelRound, TunnelTo
+from scheduler.services.streams import DuplexStream, abort, splice
+
+SERVICE_KIND = "service"
+FORWARD_KIND = "service-forward"
+
+TUNNELS_MAX = 512
+"""Service tunnels that a node opens on one link, of its 1,280 streams. As in the ingress, connections to one app get no
+more of them than they leave free, so half at most."""
+
+
+class ServiceTunnels:
+    """Opens service connections to replicas, and serves those that other nodes open.
+
+    Args:
+        local_port: Returns the loopback port for a replica id and assignment index, if it takes connections here.
+        way_round: Returns the node that forwards tunnels to a given node, or None to connect directly.
+        has_services: Returns whether a node serves service tunnels. Untrusted and older nodes get ingress tunnels.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        peers: Peers,
+        local_port: Callable[[str, int], int | None],
+        way_round: Callable[[NodeId], NodeId | None],
+        has_services: Callable[[NodeId], bool],
+    ) -> None:
+        self._node_id = node_id
+        self._peers = peers
+        self._local_port = local_port
+        self._way_round = way_round
+        self._has_services = has_services
+        self._open: dict[NodeId, Counter[str]] = {}  # by link and app
+
+    def register(self, server: RpcServer) -> None:
+        server.register_tunnel(SERVICE_KIND, Role.TRUSTED, self._serve)
+        server.register_tunnel(FORWARD_KIND, Role.TRUSTED, self._forward)
+
+    def is_local(self, target: Target) -> bool:
+        return target.node == self._node_id
+
+    def local_port(self, target: Target) -> int | None:
+        return self._local_port(target.replica_id, target.assignment_index) if self.is_local(target) else None
+
+    async def open(self, target: Target, *, deadline: float) -> DuplexStream:
+        """Connect to a replica.
+
+        Raises:
+            FreecloudError: It could not be reached, and nothing was sent to it.
+        """
+        wanted = TunnelTo(target.replica_id, target.assignment_index)
+        if self.is_local(target):
+            return await self._connect_here(wanted, deadline)
+        is_known = self._has_services(target.node)
+        if (helper := self._way_round(target.node)) is not None:
+            header = RUNTIME.encode(TunnelRound(target.node, wanted))
+            return await self._tunnel(helper, FORWARD_KIND if is_known else ROUND_KIND, header, target.app, deadline)
+        kind = SERVICE_KIND if is_known else TUNNEL_KIND
+        return await self._tunnel(target.node, kind, RUNTIME.encode(wanted), target.app, deadline)
+
+    async def _connect_here(self, wanted: TunnelTo, deadline: float) -> DuplexStream:
+        port = self._local_port(wanted.replica_id, wanted.assignment_index)
+        if port is None:
+            raise RefusedError(f"replica {wanted.replica_id} is not running on this node", code="tunnel.stale")
+        return await open_loopback(port, deadline=deadline)
+
+    async def _tunnel(self, node: NodeId, kind: str, header: bytes, app: str, deadline: float) -> DuplexStream:
+        counts = self._open.setdefault(node, Counter())
+        if counts[app] >= TUNNELS_MAX - counts.total():
+            why = f"{counts[app]} are open, and a link has {TUNNELS_MAX} for all apps, of which one gets half at most"
+            raise ExhaustedError(
+                f"too many connections to {app} on another node", why=why, code="limit.service-connections"
+            )
+        counts[app] += 1
+        release = partial(self._release, node, app)
+        try:
+            tunnel = await self._peers.open_tunnel(node, kind, header, deadline=deadline, for_guests=True)
+        except BaseException:
+            release()
+            raise
+        return _CountedTunnel(tunnel, release)
+
+    def _release(self, node: NodeId, app: str) -> None:
+        self._open[node] -= Counter([app])
+        if not self._open[node]:
+            del self._open[node]
+
+    async def _serve(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
+        await _join(tunnel, await self._connect_here(RUNTIME.decode(header, TunnelTo), deadline))
+
+    async def _forward(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        wanted = RUNTIME.decode(header, TunnelRound)
+        deadline = min(caller.deadline, trio.current_time() + CONNECT_S)
+        onward = RUNTIME.encode(wanted.to)
+        app = wanted.to.replica_id.rpartition("-")[0]
+        await _join(tunnel, await self._tunnel(wanted.node, SERVICE_KIND, onward, app, deadline))
+
+
+async def _join(tunnel: Tunnel, onward: DuplexStream) -> None:
+    try:
+        await splice(tunnel, onward)
+    finally:
+        await onward.aclose()
+
+
+class _CountedTunnel:
+    """A tunnel that gives its place on the link back when it is closed."""
+
+    def __init__(self, tunnel: Tunnel, release: Callable[[], None]) -> None:
+        self._tunnel = tunnel
+        self._release: Callable[[], None] | None = release
+
+    async def send_all(self, data: bytes, /) -> None:
+        await self._tunnel.send_all(data)
+
+    async def receive_some(self, max_bytes: int, /) -> bytes:
+        return await self._tunnel.receive_some(max_bytes)
+
+    async def send_eof(self) -> None:
+        await self._tunnel.send_eof()
+
+    def abort(self) -> None:
+        abort(self._tunnel)
+
+    async def aclose(self) -> None:
+        release, self._release = self._release, None
+        if release is not None:
+            release()
+        await self._tunnel.aclose()

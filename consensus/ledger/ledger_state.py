@@ -58,6 +58,7 @@ from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
 from consensus.ledger.ledger_sleep import SleepState
 from consensus.ledger.ledger_vault import VaultState
+from consensus.ledger.ledger_volumes import VolumesState
 from consensus.ledger.records import (
     ApiToken,
     App,
@@ -110,6 +111,7 @@ class LedgerState:
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
         self.vault = VaultState(lambda: self._facts)
+        self.volumes = VolumesState(lambda: self._facts)
         own: tuple[Part, ...] = (
             self.runs,
             self.autoscale,
@@ -124,6 +126,7 @@ class LedgerState:
             self.sites,
             self.packages,
             self.ports,
+            self.volumes,
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
@@ -301,6 +304,7 @@ class LedgerState:
             self.ports.prune()
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)
+            self.volumes.forget(entry.node_id)
         return result
 
     def snapshot(self) -> bytes:

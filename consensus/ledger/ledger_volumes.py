@@ -1,0 +1,344 @@
+"""The cluster state for volumes: the node and the folder that hold each one, its snapshots, and operations on it.
+
+An operation fills new folders and never changes the old ones. One entry then switches to the new folders, or abandons
+them. A node deletes a folder only when this state lists it as a leftover that is not kept.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+
+from consensus.ledger.ledger_entries import Refused, Result
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
+from consensus.ledger.records import MemberStatus
+from consensus.ledger.volume_records import (
+    PART,
+    VOLUMES,
+    AbortOperation,
+    AddVolume,
+    AdvanceOperation,
+    AppVolumes,
+    BeginOperation,
+    DiscardLeftovers,
+    Leftover,
+    OperationKind,
+    Outcome,
+    Phase,
+    RecordSnapshot,
+    RemoveVolumes,
+    ReportVolumes,
+    Tidied,
+    Volume,
+    VolumeOperation,
+    VolumeSnapshot,
+    VolumesSnapshot,
+)
+from consensus.ledger.volume_retention import PROTECTED, with_retention
+from mesh.errors import DamagedError, ProtocolError
+from mesh.names import NodeId
+
+LEVEL = 24
+APPS_MAX = 1000
+VOLUMES_MAX = 16
+"""Of one app, including those that its manifest no longer names."""
+
+LEFTOVERS_MAX, OUTCOMES_MAX, TEXT_CHARACTERS_MAX = 4096, 64, 600
+
+NAME, ID = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", r"[0-9a-f]{16}"
+"""Names and ids become parts of paths."""
+
+
+class VolumesState:
+    """The sub-state-machine for volumes; see `consensus.fsm.parts.Part`."""
+
+    name = PART
+
+    def __init__(self, facts: Callable[[], Facts]) -> None:
+        self._facts = facts
+        self._apps: dict[str, AppVolumes] = {}
+        self.apps: Mapping[str, AppVolumes] = MappingProxyType(self._apps)
+        self.leftovers: tuple[Leftover, ...] = ()
+        self.outcomes: tuple[Outcome, ...] = ()
+        """The latest operations of all apps, oldest first."""
+        self.dead_repositories: tuple[str, ...] = ()
+        """The repositories of removed volumes, until the leader has deleted them."""
+
+    def outcome(self, operation_id: str) -> Outcome | None:
+        return next((each for each in self.outcomes if each.operation.id == operation_id), None)
+
+    def folders_on(self, node: NodeId) -> set[tuple[str, str, str]]:
+        """Return the app, the volume name and the id of each folder that a node is known to have."""
+        known = {(each.app, each.name, each.folder) for each in self.leftovers if each.node == node}
+        for record in self._apps.values():
+            if record.node == node:
+                known |= {(record.app, volume.name, volume.folder) for volume in record.volumes}
+            if (operation := record.operation) is not None and operation.target == node:
+                known |= {(record.app, name, operation.id) for name in operation.names}
+        return known
+
+    def forget(self, node: NodeId) -> None:
+        """Forget the leftovers of a member that was removed."""
+        self.leftovers = tuple(each for each in self.leftovers if each.node != node)
+
+    def run(self, payload: bytes, context: Context) -> Result:
+        if self._facts().founded.feature_level < LEVEL:
+            return refused("upgrade-needed", "this mesh cannot record volumes yet", hint="upgrade all trusted nodes")
+        try:
+            change: object = VOLUMES.decode(payload)
+        except ProtocolError as error:
+            return refused("unreadable", "this entry about volumes cannot be read", str(error))
+        match change:
+            case AddVolume():
+                return self._add(change, context)
+            case RecordSnapshot():
+                return self._record_snapshot(change, context)
+            case ReportVolumes():
+                return self._report(change, context)
+            case BeginOperation():
+                return self._begin(change, context)
+            case AdvanceOperation():
+                return self._advance(change, context)
+            case AbortOperation():
+                return self._abort(change, context)
+            case RemoveVolumes():
+                return self._remove(change, context)
+            case DiscardLeftovers():
+                return self._discard(change)
+            case Tidied():
+                return self._tidied(change, context)
+        return refused("unreadable", "this entry about volumes cannot be read")
+
+    def _add(self, change: AddVolume, context: Context) -> Result:
+        if not _is_valid(change.app, change.name, change.folder):
+            return usage("invalid volume")
+        if change.app not in self._facts().apps:
+            return missing(f"no app {change.app}")
+        record = self._apps.get(change.app) or AppVolumes(change.app, context.proposer, change.folder)
+        if record.node != context.proposer or record.volume(change.name) is not None:
+            return conflict(f"cannot create volume {change.name} of {change.app}", "the app's volumes exist already")
+        if refusal := _refuse_busy(record) or self._refuse_full(record):
+            return refusal
+        self._apps[record.app] = _with_volumes(record, [Volume(change.name, change.folder)])
+        return done()
+
+    def _refuse_full(self, record: AppVolumes) -> Refused | None:
+        hint = "delete an unused volume with `freecloud volumes rm`"
+        if record.app not in self._apps and len(self._apps) >= APPS_MAX:
+            return refused("limit.volumes", f"{APPS_MAX} apps have volumes", hint=hint)
+        if len(record.volumes) >= VOLUMES_MAX:
+            return refused("limit.volumes", f"{record.app} has {VOLUMES_MAX} volumes", hint=hint)
+        return None
+
+    def _record_snapshot(self, change: RecordSnapshot, context: Context) -> Result:
+        record, what = self._apps.get(change.app), f"cannot record a snapshot of {change.app}"
+        mine = (context.proposer, change.repository, change.epoch)
+        if record is None or (record.node, record.repository, record.epoch) != mine:
+            return conflict(what, "its volumes were moved or replaced meanwhile")
+        operation, names = record.operation, {part.name for part in change.parts}
+        if operation is not None and (operation.kind is OperationKind.RECOVER or operation.phase is Phase.FINISHING):
+            return conflict(what, f"a {operation.kind.value} is in progress")
+        if not all(record.volume(part.name) and re.fullmatch(r"[0-9a-f]{64}", part.restic_id) for part in change.parts):
+            return usage(what, "it names an unknown volume or an invalid id")
+        if change.operation:
+            following = {Phase.SAVING: Phase.COPYING, Phase.STOPPING: Phase.FINISHING}.get(change.phase)
+            if operation is None or (operation.id, operation.phase) != (change.operation, change.phase):
+                return conflict(what, "its operation has ended")
+            if following is None or (operation.kind is OperationKind.MOVE and names != set(operation.names)):
+                return usage(what, "it does not complete a step of the move")
+            record = replace(record, operation=replace(operation, phase=following))
+        number = 0
+        if change.parts:
+            record, number = _with_snapshot(record, change, context.time_ms - max(change.age_ms, 0))
+        self._apps[record.app] = with_retention(record, context.time_ms)
+        return done(str(number))
+
+    def _report(self, change: ReportVolumes, context: Context) -> Result:
+        record, used = self._apps.get(change.app), dict(change.used_bytes)
+        if record is None or (record.node, record.epoch) != (context.proposer, change.epoch):
+            return conflict(f"cannot report on the volumes of {change.app}", "they were moved or replaced meanwhile")
+        volumes = tuple(replace(each, used_bytes=used.get(each.name, each.used_bytes)) for each in record.volumes)
+        self._apps[record.app] = replace(record, volumes=volumes, problem=change.problem[:TEXT_CHARACTERS_MAX])
+        return done()
+
+    def _begin(self, change: BeginOperation, context: Context) -> Result:
+        operation, facts = change.operation, self._facts()
+        record, kind = self._apps.get(change.app), operation.kind
+        if not all(_is_valid(change.app, name, operation.id) for name in operation.names or ("a",)):
+            return usage(f"invalid name of an app or a volume in a {kind.value}")
+        if (0 if record is None else record.epoch) != change.epoch:
+            return conflict(f"the volumes of {change.app} were changed meanwhile", "their epoch differs")
+        if record is None and kind is not OperationKind.IMPORT:
+            return missing(f"{change.app} has no volumes")
+        record = record or AppVolumes(change.app, operation.target, operation.id)
+        if refusal := _refuse_busy(record) or self._refuse_operation(record, operation):
+            return refusal
+        target = facts.active(operation.target)
+        is_new = operation.target != record.node or not record.volumes
+        if target is None or not target.trusted or (is_new and target.status is MemberStatus.DRAINING):
+            return conflict(f"cannot put the volumes of {record.app} on that node", "it is not an active trusted node")
+        if kind in (OperationKind.MOVE, OperationKind.RECOVER):
+            operation = replace(operation, names=tuple(volume.name for volume in record.volumes))
+        phase = Phase.SAVING if kind is OperationKind.MOVE else Phase.COPYING
+        self._apps[record.app] = replace(record, operation=replace(operation, phase=phase, started_ms=context.time_ms))
+        return done()
+
+    def _refuse_operation(self, record: AppVolumes, operation: VolumeOperation) -> Refused | None:
+        what = f"cannot {operation.kind.value} the volumes of {record.app}"
+        if any(folder == operation.id for _, _, folder in self.folders_on(operation.target)):
+            return conflict(what, "the operation's id was used before")
+        if operation.kind in (OperationKind.MOVE, OperationKind.RECOVER):
+            return usage(what, "they are on that node already") if operation.target == record.node else None
+        if operation.target != record.node or not 0 < len(set(operation.names)) == len(operation.names):
+            return usage(what, "the operation is invalid")
+        if operation.kind is OperationKind.IMPORT:
+            if len(operation.names) != 1 or not operation.upload:
+                return usage(what, "an import needs one volume and an archive")
+            return None if record.volume(operation.names[0]) else self._refuse_full(record)
+        snapshot = record.snapshot(operation.snapshot)
+        if snapshot is None or not all(snapshot.part(name) for name in operation.names):
+            return missing(f"{record.app} has no snapshot {operation.snapshot} of {', '.join(operation.names)}")
+        return None
+
+    def _advance(self, change: AdvanceOperation, context: Context) -> Result:
+        record = self._apps.get(change.app)
+        operation = None if record is None else record.operation
+        mine = (change.operation, change.phase, context.proposer)
+        if record is None or operation is None or (operation.id, operation.phase, operation.target) != mine:
+            return conflict(f"cannot continue an operation on the volumes of {change.app}", "it has ended or moved on")
+        if operation.phase not in (Phase.COPYING, Phase.FINISHING):
+            return usage("the target has no step in this phase")
+        if operation.phase is Phase.COPYING and operation.kind is not OperationKind.RECOVER:
+            self._apps[record.app] = replace(record, operation=replace(operation, phase=Phase.STOPPING))
+        else:
+            self._commit(record, operation, context.time_ms)
+        return done()
+
+    def _commit(self, record: AppVolumes, operation: VolumeOperation, now_ms: int) -> None:
+        is_recovery = operation.kind is OperationKind.RECOVER
+        old = [volume for volume in record.volumes if volume.name in operation.names]
+        self._leave(Leftover(record.app, record.node, each.name, each.folder, is_recovery, now_ms) for each in old)
+        new = [replace(record.volume(name) or Volume(name, ""), folder=operation.id) for name in operation.names]
+        if operation.kind is OperationKind.RESTORE:
+            new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms) for volume in new]
+        elif operation.kind is OperationKind.IMPORT:
+            new = [replace(volume, saved_ms=0) for volume in new]
+        after = replace(record, node=operation.target, epoch=record.epoch + 1, operation=None, problem="")
+        self._apps[record.app] = _with_volumes(after, new)
+        self._ended(Outcome(record.app, operation, "", now_ms, max((each.snapshot for each in old), default=0)))
+
+    def _abort(self, change: AbortOperation, context: Context) -> Result:
+        record = self._apps.get(change.app)
+        operation = None if record is None else record.operation
+        if record is None or operation is None or operation.id != change.operation:
+            return conflict(f"cannot cancel an operation on the volumes of {change.app}", "it has ended")
+        now_ms = context.time_ms
+        self._leave(
+            Leftover(record.app, operation.target, name, operation.id, False, now_ms) for name in operation.names
+        )
+        self._put(replace(record, operation=None))
+        self._ended(Outcome(record.app, operation, change.error[:TEXT_CHARACTERS_MAX] or "it failed", now_ms))
+        return done()
+
+    def _remove(self, change: RemoveVolumes, context: Context) -> Result:
+        record = self._apps.get(change.app)
+        if record is None or record.epoch != change.epoch:
+            return conflict(f"the volumes of {change.app} were changed meanwhile", "their epoch differs")
+        if refusal := _refuse_busy(record):
+            return refusal
+        old = [volume for volume in record.volumes if volume.name in change.names]
+        self._leave(Leftover(record.app, record.node, each.name, each.folder, False, context.time_ms) for each in old)
+        snapshots = (
+            replace(each, parts=tuple(part for part in each.parts if part.name not in change.names))
+            for each in record.snapshots
+        )
+        volumes = tuple(volume for volume in record.volumes if volume not in old)
+        kept = tuple(each for each in snapshots if each.parts)
+        self._put(replace(record, epoch=record.epoch + 1, volumes=volumes, snapshots=kept, problem=""))
+        return done()
+
+    def _discard(self, change: DiscardLeftovers) -> Result:
+        self.leftovers = tuple(
+            replace(each, is_kept=False)
+            if each.app == change.app and (each.name, each.folder) in change.folders
+            else each
+            for each in self.leftovers
+        )
+        return done()
+
+    def _tidied(self, change: Tidied, context: Context) -> Result:
+        me, known = context.proposer, self.folders_on(context.proposer)
+        self.leftovers = tuple(each for each in self.leftovers if each.node != me or each not in change.deleted)
+        found = sorted({(each.app, each.name, each.folder) for each in change.found} - known)
+        self._leave(
+            Leftover(app, me, name, id_, True, context.time_ms) for app, name, id_ in found if _is_valid(app, name, id_)
+        )
+        self.dead_repositories = tuple(each for each in self.dead_repositories if each not in change.repositories)
+        return done()
+
+    def _put(self, record: AppVolumes) -> None:
+        if record.volumes:
+            self._apps[record.app] = record
+        else:
+            del self._apps[record.app]
+            self.dead_repositories = (*self.dead_repositories, record.repository)[-LEFTOVERS_MAX:]
+
+    def _leave(self, leftovers: Iterable[Leftover]) -> None:
+        """Add leftovers. One that the limit pushes out is not lost: its node reports it again, as a kept one."""
+        new = (each for each in leftovers if self._facts().active(each.node) is not None)
+        self.leftovers = (*self.leftovers, *new)[-LEFTOVERS_MAX:]
+
+    def _ended(self, outcome: Outcome) -> None:
+        self.outcomes = (*self.outcomes, outcome)[-OUTCOMES_MAX:]
+
+    def snapshot(self, at: int) -> bytes:
+        apps = tuple(self._apps[name] for name in sorted(self._apps))
+        state = VolumesSnapshot(apps, self.leftovers, self.outcomes, self.dead_repositories)
+        return b"" if state == VolumesSnapshot() else VOLUMES.encode(state)
+
+    def check(self, payload: bytes) -> None:
+        _read(payload)
+
+    def restore(self, payload: bytes) -> None:
+        state = _read(payload)
+        self._apps.clear()
+        self._apps.update({record.app: record for record in state.apps})
+        self.leftovers, self.outcomes, self.dead_repositories = state.leftovers, state.outcomes, state.dead_repositories
+
+
+def _is_valid(app: str, name: str, folder: str) -> bool:
+    return bool(re.fullmatch(NAME, app) and re.fullmatch(NAME, name) and re.fullmatch(ID, folder))
+
+
+def _refuse_busy(record: AppVolumes) -> Refused | None:
+    if record.operation is None:
+        return None
+    hint = f"wait for it, or run `freecloud volumes cancel {record.app}`"
+    why = f"their {record.operation.kind.value} is in progress"
+    return refused("volume.busy", f"the volumes of {record.app} are busy", why, hint)
+
+
+def _with_volumes(record: AppVolumes, volumes: Iterable[Volume]) -> AppVolumes:
+    """Add volumes, or replace those of the same names."""
+    named = {volume.name: volume for volume in (*record.volumes, *volumes)}
+    return replace(record, volumes=tuple(named[name] for name in sorted(named)))
+
+
+def _with_snapshot(record: AppVolumes, change: RecordSnapshot, at_ms: int) -> tuple[AppVolumes, int]:
+    """Add a snapshot and return its number. One that repeats the last is left out, unless its reason protects it."""
+    last = record.snapshots[-1] if record.snapshots else None
+    if last is None or change.reason in PROTECTED or not set(change.parts) <= set(last.parts):
+        last = VolumeSnapshot(record.next_snapshot, change.reason, at_ms, change.parts)
+        record = replace(record, snapshots=(*record.snapshots, last), next_snapshot=last.number + 1)
+    names = {part.name for part in change.parts}
+    saved = [replace(each, snapshot=last.number, saved_ms=at_ms) for each in record.volumes if each.name in names]
+    return _with_volumes(record, saved), last.number
+
+
+def _read(payload: bytes) -> VolumesSnapshot:
+    try:
+        return VOLUMES.decode(payload, VolumesSnapshot) if payload else VolumesSnapshot()
+    except ProtocolError as error:
+        raise DamagedError("invalid snapshot of the volumes", why=str(error)) from error

@@ -1,0 +1,263 @@
+"""The records and Raft entries for volumes; `ledger_volumes` applies the entries."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from consensus.ledger.ledger_entries import ForPart
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from mesh.versioned import Codec, Limits
+
+PART = "volumes"
+
+VOLUMES = Codec(Limits(total_bytes_max=1 << 26, items_max=100_000))
+
+
+class Reason(Enum):
+    """Why a snapshot was taken, which decides how long it is kept."""
+
+    SCHEDULE = "schedule"
+    MANUAL = "manual"
+    DEPLOY = "deploy"
+    RESTORE = "restore"  # of what a restore or an import replaced
+    MOVE = "move"
+    BACKUP = "backup"  # for a backup or an export
+
+
+class OperationKind(Enum):
+    MOVE = "move"
+    RESTORE = "restore"
+    IMPORT = "import"
+    RECOVER = "recover"
+
+
+class Phase(Enum):
+    """The steps of an operation, in order. Only a move begins with the first, and a recovery ends after the second."""
+
+    SAVING = "saving"  # the volumes' node takes a snapshot while the app runs
+    COPYING = "copying"  # the target fills new folders while the app runs
+    STOPPING = "stopping"  # the volumes' node stops the app and takes a final snapshot
+    FINISHING = "finishing"  # the target completes its folders and commits
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    name: str
+    folder: str  # a random id; new content always gets a new folder
+    snapshot: int = 0  # the number of the snapshot that a recovery would use; 0: there is none
+    saved_ms: int = 0  # when the content was last known to equal that snapshot; 0: never
+    used_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotPart:
+    """One volume's content in a snapshot."""
+
+    name: str
+    restic_id: str
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeSnapshot:
+    """The content of some or all of an app's volumes at one moment."""
+
+    number: int
+    reason: Reason
+    created_ms: int
+    parts: tuple[SnapshotPart, ...]
+
+    def part(self, name: str) -> SnapshotPart | None:
+        return next((part for part in self.parts if part.name == name), None)
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeOperation:
+    """A replacement of the volumes' node or content. Nothing changes until it commits."""
+
+    id: str  # random; it is also the id of the new folders
+    kind: OperationKind
+    target: NodeId
+    names: tuple[str, ...] = ()  # the volumes to replace; the ledger fills this in for a move or a recovery
+    snapshot: int = 0  # to restore
+    upload: str = ""  # the id of the archive to import
+    is_automatic: bool = False  # the leader began it, for a drain or a failover
+    phase: Phase = Phase.SAVING
+    started_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class AppVolumes:
+    """All volumes of one app. They are on one node, and outlive the app."""
+
+    app: str
+    node: NodeId
+    repository: str  # a random id
+    epoch: int = 1  # raised whenever the node or a volume's content is replaced
+    volumes: tuple[Volume, ...] = ()  # sorted by name
+    snapshots: tuple[VolumeSnapshot, ...] = ()  # oldest first
+    next_snapshot: int = 1
+    operation: VolumeOperation | None = None
+    problem: str = ""  # as reported by the node, such as a missing folder or a failed snapshot
+
+    def volume(self, name: str) -> Volume | None:
+        return next((volume for volume in self.volumes if volume.name == name), None)
+
+    def snapshot(self, number: int) -> VolumeSnapshot | None:
+        return next((snapshot for snapshot in self.snapshots if snapshot.number == number), None)
+
+    def latest(self, name: str) -> SnapshotPart | None:
+        """Return the saved content that a recovery of this volume would use."""
+        volume = self.volume(name)
+        snapshot = None if volume is None else self.snapshot(volume.snapshot)
+        return None if snapshot is None else snapshot.part(name)
+
+    def saved_ms(self, volume: Volume) -> int:
+        """Return the time after which a recovery would lose the volume's writes; 0 if it has no snapshot."""
+        snapshot = self.snapshot(volume.snapshot)
+        return 0 if snapshot is None else volume.saved_ms or snapshot.created_ms
+
+    @property
+    def is_held(self) -> bool:
+        """Whether an operation forbids writing to the volumes."""
+        return self.operation is not None and self.operation.phase in (Phase.STOPPING, Phase.FINISHING)
+
+
+@dataclass(frozen=True, slots=True)
+class Leftover:
+    """A folder on a node that no longer holds a volume."""
+
+    app: str
+    node: NodeId
+    name: str
+    folder: str
+    is_kept: bool  # it may hold writes that no snapshot has, so only a user deletes it
+    since_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """How an operation ended."""
+
+    app: str
+    operation: VolumeOperation
+    error: str  # "" if it committed
+    ended_ms: int
+    replaced: int = 0  # the number of the final snapshot of what it replaced
+
+
+@VOLUMES.message("volumes.add")
+@dataclass(frozen=True, slots=True)
+class AddVolume:
+    """Records a folder that the proposer has created. An app's first volume decides the node of all of them."""
+
+    app: str
+    name: str
+    folder: str
+
+
+@VOLUMES.message("volumes.snapshot")
+@dataclass(frozen=True, slots=True)
+class RecordSnapshot:
+    """Records a snapshot that the volumes' node has stored. The result's detail is its number."""
+
+    app: str
+    repository: str
+    epoch: int
+    reason: Reason
+    parts: tuple[SnapshotPart, ...]
+    age_ms: int = 0  # the time since the content was read
+    operation: str = ""  # the operation whose step this completes, if any
+    phase: Phase = Phase.SAVING  # that step
+
+
+@VOLUMES.message("volumes.report")
+@dataclass(frozen=True, slots=True)
+class ReportVolumes:
+    app: str
+    epoch: int
+    used_bytes: tuple[tuple[str, int], ...]
+    problem: str
+
+
+@VOLUMES.message("volumes.begin")
+@dataclass(frozen=True, slots=True)
+class BeginOperation:
+    app: str
+    epoch: int  # that the proposer saw; 0 for an import into an app without volumes
+    operation: VolumeOperation
+
+
+@VOLUMES.message("volumes.advance")
+@dataclass(frozen=True, slots=True)
+class AdvanceOperation:
+    """Says that the target has completed this phase and synced its folders. The last one commits the operation."""
+
+    app: str
+    operation: str
+    phase: Phase
+
+
+@VOLUMES.message("volumes.abort")
+@dataclass(frozen=True, slots=True)
+class AbortOperation:
+    app: str
+    operation: str
+    error: str
+
+
+@VOLUMES.message("volumes.remove")
+@dataclass(frozen=True, slots=True)
+class RemoveVolumes:
+    """Deletes volumes with their snapshots."""
+
+    app: str
+    epoch: int
+    names: tuple[str, ...]
+
+
+@VOLUMES.message("volumes.discard")
+@dataclass(frozen=True, slots=True)
+class DiscardLeftovers:
+    """Lets their nodes delete folders that were kept."""
+
+    app: str
+    folders: tuple[tuple[str, str], ...]  # volume names and folder ids
+
+
+@VOLUMES.message("volumes.tidied")
+@dataclass(frozen=True, slots=True)
+class Tidied:
+    """Reports what the proposer has deleted, and the folders that it has but the cluster state does not know."""
+
+    deleted: tuple[Leftover, ...] = ()
+    found: tuple[Leftover, ...] = ()
+    repositories: tuple[str, ...] = ()
+
+
+@VOLUMES.message("volumes.state")
+@dataclass(frozen=True, slots=True)
+class VolumesSnapshot:
+    apps: tuple[AppVolumes, ...] = ()
+    leftovers: tuple[Leftover, ...] = ()
+    outcomes: tuple[Outcome, ...] = ()
+    dead_repositories: tuple[str, ...] = ()
+
+
+VolumeChange = (
+    AddVolume
+    | RecordSnapshot
+    | ReportVolumes
+    | BeginOperation
+    | AdvanceOperation
+    | AbortOperation
+    | RemoveVolumes
+    | DiscardLeftovers
+    | Tidied
+)
+
+
+def for_volumes(change: VolumeChange) -> ForPart:
+    """Wrap a change of the volumes in an entry for the cluster state's Raft log."""
+    return ForPart(PART, VOLUMES.encode(change))

@@ -1,0 +1,28 @@
+"""Chooses the snapshots of an app's volumes that are kept."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from consensus.ledger.volume_records import AppVolumes, Reason
+
+DAY_MS = 24 * 3600 * 1000
+RECENT, DAYS = 8, 7
+PROTECTED = (Reason.MANUAL, Reason.DEPLOY, Reason.RESTORE)
+PROTECTED_MAX = 30
+"""For each of these reasons, so that frequent deploys cannot displace the snapshots that a user took."""
+
+
+def with_retention(record: AppVolumes, now_ms: int) -> AppVolumes:
+    """Keep the latest snapshots, the last one of each of several days, recent protected ones, and those in use."""
+    snapshots = record.snapshots
+    kept = {each.number for each in snapshots[-RECENT:]} | {volume.snapshot for volume in record.volumes}
+    for volume in record.volumes:
+        daily = {each.created_ms // DAY_MS: each.number for each in snapshots if each.part(volume.name)}
+        kept.update(list(daily.values())[-DAYS:])
+    for reason in PROTECTED:
+        recent = [each for each in snapshots if each.reason is reason and now_ms - each.created_ms < DAYS * DAY_MS]
+        kept.update(each.number for each in recent[-PROTECTED_MAX:])
+    if record.operation is not None:
+        kept.add(record.operation.snapshot)
+    return replace(record, snapshots=tuple(each for each in snapshots if each.number in kept))

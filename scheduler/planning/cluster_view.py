@@ -29,4 +29,6 @@ def look(
         mesh_level=state.mesh.feature_level if state.mesh else 0,
         sleepers=state.sleep.nodes,
         stops=dict(state.runs.stops),
+        volumes=dict(state.volumes.apps),
+        volume_outcomes=state.volumes.outcomes,
     )

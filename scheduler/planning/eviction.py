@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
 
 from consensus.ledger.records import App, Assignment, MemberStatus, ReleaseState
 from mesh.names import NodeId
@@ -48,6 +49,19 @@ class Evictor:
         for victim in victims:
             self._evict(victim, eviction_reason(wish.app))
         return answer
+
+    def place_on(self, node: NodeId, wish: PlacementRequest) -> Placed | Unplaced:
+        """Place on the node of the app's volumes. The app's replicas there take turns, so they share their room."""
+        view = self._view
+        own = [each for each in view.assignments.values() if (each.app, each.node) == (wish.app, node)]
+        self._count(own, -1)
+        answer = self.place(replace(wish, troubled=frozenset(view.members) - {node}))
+        room = self._landscape.room(node)
+        reason = None if room is None else refusal(room, replace(wish, troubled=frozenset()))
+        self._count(own, 1)
+        if isinstance(answer, Placed):
+            return Placed(node, "it has the app's volumes")
+        return Unplaced(((view.name_of(node), f"has the app's volumes, but {reason or 'is not a member'}"),))
 
     def can_place(self, wish: PlacementRequest) -> bool:
         """Return whether `place` would find a node, without evicting anything."""

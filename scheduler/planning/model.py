@@ -15,6 +15,7 @@ from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
 from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
+from consensus.ledger.volume_records import AppVolumes, Outcome
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
@@ -130,6 +131,8 @@ class ClusterView:
     mesh_level: int = UNTRUSTED_APPS_LEVEL
     sleepers: Mapping[NodeId, SleepRecord] = field(default_factory=dict)  # the nodes that sleep while they are idle
     stops: Mapping[str, LastStop] = field(default_factory=dict)  # by app
+    volumes: Mapping[str, AppVolumes] = field(default_factory=dict)  # by app
+    volume_outcomes: tuple[Outcome, ...] = ()
 
     def is_stopped(self, app: str) -> bool:
         return app in self.stops and self.stops[app].is_stopped
@@ -147,10 +150,10 @@ class ClusterView:
         return [run for _, known in sorted(self.runs.items()) for run in known.runs if run.is_active]
 
     def manifest_of(self, app: str, release: int) -> Manifest | None:
-        """Return the manifest of a release; None if this version cannot read it, which `reconcile` reports."""
+        """Return the manifest of a release; None if it was removed, or this version cannot read it."""
         try:
             return decode_manifest(self.releases[app, release].manifest)
-        except FreecloudError:
+        except (FreecloudError, KeyError):
             return None
 
     def facts(self, node_id: NodeId) -> NodeFacts:
@@ -187,7 +190,10 @@ class ClusterView:
 
 
 FETCHING, INSTALLING = "fetching its source", "installing dependencies"
-PREPARING_STEPS = (FETCHING, INSTALLING)
+WAITING_FOR_VOLUMES = "waiting for its volumes"
+"""The detail of a replica that is built, and starts as soon as it may write to its volumes."""
+
+PREPARING_STEPS = (FETCHING, INSTALLING, WAITING_FOR_VOLUMES)
 PREPARING_RETRIES_MAX = 4
 
 

@@ -240,7 +240,8 @@ class RunPlanner:
         used = {each.node for each in self._view.assignments.values() if each.app == app.name}
         used |= {run.node for run in self._view.runs_of(app.name).runs if run.state is RunState.SUCCEEDED}
         wish = replace(self._wish(app, release), troubled=frozenset([avoid] if avoid else []))
-        answer = self._evictor.place(wish, prefer=used)
+        record = self._view.volumes.get(app.name) if wish.manifest.volumes else None
+        answer = self._evictor.place(wish, prefer=used) if record is None else self._evictor.place_on(record.node, wish)
         if isinstance(answer, Placed):
             self._landscape.add(answer.node, app.name, release)
         return answer

@@ -16,9 +16,11 @@ from math import inf
 
 from consensus.ledger.ledger_entries import Assign, Entry, Unassign
 from consensus.ledger.records import App, Assignment, ReleaseState
+from consensus.ledger.volume_records import AppVolumes
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.planning import volumes
 from scheduler.planning.eviction import RETRY_S, Evictor
 from scheduler.planning.filters import STAYING, PlacementRequest, refusal
 from scheduler.planning.model import (
@@ -68,9 +70,8 @@ def reconcile(view: ClusterView) -> Plan:
             for assignment in assignments:
                 draft.unassign(assignment, "the app was removed")
     runs = RunPlanner(view, draft.landscape, evictor, manifests).plan()
-    draft.entries += runs.entries
-    draft.reasons += runs.reasons
-    draft.look_again_in(runs.next_check_s)
+    draft.include(runs)
+    draft.include(volumes.VolumePlanner(view, draft.landscape).plan())
     for name, app in sorted(view.apps.items(), key=lambda item: (evictor.is_failed(item[0]), item[0])):
         manifest, assignments = manifests.get((name, app.current)), by_app.get(name, [])
         if manifest is None or len(draft.entries) >= ENTRIES_MAX:
@@ -104,6 +105,11 @@ class _Draft:
     entries: list[Entry] = field(default_factory=list)
     reasons: list[Reason] = field(default_factory=list)
     next_check_s: float = inf
+
+    def include(self, plan: Plan) -> None:
+        self.entries += plan.entries
+        self.reasons += plan.reasons
+        self.look_again_in(plan.next_check_s)
 
     def unassign(self, assignment: Assignment, reason: str) -> None:
         self.entries.append(Unassign(assignment.replica_id, assignment.index, reason))
@@ -158,6 +164,9 @@ class _AppPlan:
         self._say_verdict()
 
     def move_replicas(self) -> None:
+        if self._manifest.volumes and (record := self._view.volumes.get(self._app.name)) is not None:
+            self._follow_volumes(record)
+            return
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])
         step = next_step(self._app, self._manifest, self._replicas, self._landscape.zones)
@@ -170,6 +179,28 @@ class _AppPlan:
             self._place_missing(step, removed)
         if not waits:
             self._give_up_gone(step)
+
+    def _follow_volumes(self, record: AppVolumes) -> None:
+        """Keep one replica on the node of the app's volumes, and one on the node that they are moving to."""
+        view, is_wanted = self._view, bool(wanted(self._app, self._manifest))
+        for replica in self._replicas:
+            reason = volumes.removal_reason(view, record, replica, self._replicas) if is_wanted else "scaled to zero"
+            if reason:
+                self._draft.unassign(replica.assignment, reason)
+        if view.is_gone(record.node):
+            self._why_not = f"{view.name_of(record.node)} has the app's volumes, and is down"
+            self._draft.note(self._app.name, f"wait, because {self._why_not}")
+        if not is_wanted or self._is_paused():
+            return
+        for node in volumes.homes_of(record):
+            if view.is_gone(node) or volumes.current_on(view, node, self._replicas) is not None:
+                continue
+            answer = self._draft.evictor.place_on(node, self._wish)
+            if isinstance(answer, Placed):
+                self._assign(answer)
+            else:
+                self._why_not = str(answer)
+                self._draft.note(self._app.name, f"cannot place the replica: {answer}")
 
     def _is_paused(self) -> bool:
         """Return whether a failed app must wait for new replicas, and explain how it is retried."""
@@ -304,7 +335,6 @@ class _AppPlan:
         return True
 
     def _place_missing(self, step: Step, removed: int) -> None:
-        number = self._app.next_replica
         for _ in range(min(step.missing, step.budget + removed)):
             if len(self._draft.entries) >= ENTRIES_MAX:
                 return
@@ -315,12 +345,16 @@ class _AppPlan:
                     self._app.name, f"cannot place {step.missing - self._placed} of the replicas: {answer}"
                 )
                 return
-            entry = Assign(self._app.name, self._app.current, answer.node, answer.why, number + self._placed)
-            self._draft.entries.append(entry)
-            where = self._view.name_of(answer.node)
-            self._draft.note(self._app.name, f"start release {self._app.current} on {where}: {answer.why}")
-            self._landscape.put(answer.node, self._wish)
-            self._placed += 1
+            self._assign(answer)
+
+    def _assign(self, answer: Placed) -> None:
+        app, where = self._app, self._view.name_of(answer.node)
+        self._draft.entries.append(
+            Assign(app.name, app.current, answer.node, answer.why, app.next_replica + self._placed)
+        )
+        self._draft.note(app.name, f"start release {app.current} on {where}: {answer.why}")
+        self._landscape.put(answer.node, self._wish)
+        self._placed += 1
 
     def _give_up_gone(self, step: Step) -> None:
         """Take the replicas of nodes that are out from them, unless they could not be replaced.

@@ -67,11 +67,12 @@ class Step:
 def wanted(app: App, manifest: Manifest) -> int:
     """Return the number of replicas that there should be, within the bounds of the release.
 
-    An exclusive app never has two. An autoscaled app has at least one until its release has proved to be healthy.
+    An exclusive app, or one with volumes, never has two.
+    An autoscaled app has at least one until its release has proved to be healthy.
     """
     if manifest.autoscale is not None:
         return manifest.autoscale.clamp(app.replicas if app.state is ReleaseState.STABLE else max(app.replicas, 1))
-    return min(app.replicas, 1) if manifest.exclusive else app.replicas
+    return min(app.replicas, 1) if manifest.exclusive or manifest.volumes else app.replicas
 
 
 def limits(manifest: Manifest, others: Sequence[Replica]) -> Rollout:

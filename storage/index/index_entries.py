@@ -55,6 +55,12 @@ class MakeBucket:
     quota_bytes: int = 0  # of all its objects' contents; 0: as much as there is room
 
 
+@FILES.message("files.make-system-bucket")
+@dataclass(frozen=True, slots=True)
+class MakeSystemBucket(MakeBucket):
+    """Create a bucket for the mesh's own data. `MakeBucket` rejects such a name, as it does on older nodes."""
+
+
 @FILES.message("files.remove-bucket")
 @dataclass(frozen=True, slots=True)
 class RemoveBucket:

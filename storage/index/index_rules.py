@@ -15,6 +15,14 @@ PART = "files"
 BUCKET_NAME = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 """What every client of S3 takes, without the dots that certificates do not."""
 
+SYSTEM_PREFIX = "_"
+"""Starts the name of a system bucket, which holds the mesh's own data, such as the snapshots of volumes."""
+
+SYSTEM_BUCKET_NAME = re.compile(SYSTEM_PREFIX + BUCKET_NAME.pattern)
+
+SYSTEM_BUCKETS_LEVEL = 24
+"""The feature level of `MakeSystemBucket`."""
+
 KEY_BYTES_MAX = 1024
 """As S3 has it."""
 
@@ -44,6 +52,10 @@ IMPORTED_NUMBER_MAX = 2**48
 def part_of(slot: int) -> str:
     """The name of a group's index, in its log and on the disk."""
     return f"{PART}.{slot}"
+
+
+def is_system_bucket(name: str) -> bool:
+    return name.startswith(SYSTEM_PREFIX)
 
 
 def no_bucket(name: str) -> Refused:

@@ -28,6 +28,7 @@ from storage.index.index_entries import (
     Expire,
     ImportVersion,
     MakeBucket,
+    MakeSystemBucket,
     Past,
     PutObject,
     RemoveBucket,
@@ -47,6 +48,7 @@ from storage.index.index_reader import IndexReader
 from storage.index.index_rules import (
     BUCKET_NAME,
     PART,
+    SYSTEM_BUCKET_NAME,
     WEIGHT_MAX,
     another_by_now,
     is_over_quota,
@@ -191,7 +193,7 @@ class IndexTables(IndexReader):
         return None if change is None else self._put(change, context)
 
     def _make_bucket(self, change: MakeBucket, context: Context, number: int | None = None) -> Result:
-        if not BUCKET_NAME.fullmatch(change.name):
+        if not (SYSTEM_BUCKET_NAME if isinstance(change, MakeSystemBucket) else BUCKET_NAME).fullmatch(change.name):
             return wrong_bucket_name(change.name)
         if why := wrong_quota(change.quota_bytes):
             return usage("no bucket can have this quota", why)

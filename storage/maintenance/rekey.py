@@ -73,7 +73,7 @@ class Rekey:
         note: Callable[[str, str], None],
         kept: PersistentNames,
     ) -> None:
-        self._files = files
+        self._files = files.with_system_buckets()
         self._ledger = ledger
         self._keys = keys
         self._jobs = jobs

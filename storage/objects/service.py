@@ -2,6 +2,10 @@
 
 A read first gets a read index from the leader, so it sees writes made through other nodes. Without a quorum it is
 served from the local replica, and the caller receives that replica's age.
+
+System buckets hold the mesh's own data. To every operation that takes a bucket's name they do not exist, except through
+`Files.with_system_buckets`. Lists of all buckets include them, because maintenance must never overlook one, so code
+that shows such a list to users leaves them out.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
+from copy import copy
 from dataclasses import replace
 from functools import partial
 
@@ -35,6 +40,7 @@ from storage.index.index_entries import (
     DeleteObject,
     Fields,
     MakeBucket,
+    MakeSystemBucket,
     PutObject,
     RemoveBucket,
     ResealObject,
@@ -47,8 +53,11 @@ from storage.index.index_entries import (
 from storage.index.index_objects import Page
 from storage.index.index_rules import (
     S3_INDEX_LEVEL,
+    SYSTEM_BUCKETS_LEVEL,
     WEIGHT_MAX,
+    is_system_bucket,
     next_version,
+    no_bucket,
     unmet_condition,
     version_name,
     wrong_key,
@@ -114,9 +123,21 @@ class Files:
         self.objects = objects
         self._uploads = uploads
         self.read_bytes = self.written_bytes = 0  # of objects, for this node's clients since its start
+        self._opens_system_buckets = False
+
+    def with_system_buckets(self) -> Files:
+        """Return a view that also reaches system buckets. Never pass it a bucket name that a client chose."""
+        view = copy(self)
+        view._opens_system_buckets = True
+        return view
+
+    def _check_open(self, bucket_name: str) -> None:
+        if is_system_bucket(bucket_name) and not self._opens_system_buckets:
+            raise error_of(no_bucket(bucket_name))
 
     def index(self, bucket_name: str) -> AbstractContextManager[IndexTables]:
         """This node's copy of the one that this bucket is in; see `Indexes.of`."""
+        self._check_open(bucket_name)
         return self.indexes.of(bucket_name)
 
     async def refresh(self, bucket_name: str, *, or_old: bool = False) -> float:
@@ -150,10 +171,24 @@ class Files:
             ConflictError: There is one.
         """
         self.check_level(FEATURE_LEVEL)
-        bucket_id = secrets.token_hex(16)
+        await self._make(MakeBucket(name, secrets.token_hex(16), quota_bytes), deadline)
+
+    async def ensure_system_bucket(self, name: str, *, deadline: float) -> None:
+        """Create a system bucket unless it exists. Raises RefusedError while some nodes are too old for that."""
+        self._check_open(name)
+        self.check_level(SYSTEM_BUCKETS_LEVEL)
+        if self._if_known(name) is None:
+            await self.refresh(name)
+        if self._if_known(name) is None:
+            with suppress(ConflictError):  # another task or node was first
+                await self._make(MakeSystemBucket(name, secrets.token_hex(16)), deadline)
+            await self.refresh(name)
+
+    async def _make(self, change: MakeBucket, deadline: float) -> None:
+        bucket_id = change.bucket_id
         await self._keys.make(bucket_id, deadline=deadline)
         try:
-            await self.change(name, MakeBucket(name, bucket_id, quota_bytes), deadline)
+            await self.indexes.change(change.name, change, deadline=deadline)
         except (ConflictError, UsageError, RefusedError):
             # Only now is it certain that there will be no such bucket. After any other failure somebody may use it
             # already, and a key too many costs nothing.
@@ -172,7 +207,7 @@ class Files:
             await self._keys.drop(removed.detail, deadline=deadline)
 
     def buckets(self) -> list[BucketFacts]:
-        """All of them, by name. Raises UnavailableError while any index is being fetched."""
+        """Return all buckets by name, system buckets too. Raises UnavailableError while any index is being fetched."""
         found: list[BucketFacts] = []
         for opened in self.indexes.each():
             with opened() as index:
@@ -186,7 +221,7 @@ class Files:
 
     def incomplete_uploads(self, bucket: BucketFacts) -> tuple[int, int]:
         """Return the number of a bucket's incomplete multipart uploads, and the size of their parts in bytes."""
-        with self.index(bucket.name) as index:
+        with self.indexes.of(bucket.name) as index:
             uploads, _, size_bytes = index.uploads.totals(bucket) if index.has_uploads else (0, 0, 0)
         return uploads, size_bytes
 
@@ -532,6 +567,7 @@ class Files:
 
     async def change(self, bucket_name: str, change: Change, deadline: float) -> Committed:
         """Have the index of this bucket take this. Raises as `Ledger.propose`."""
+        self._check_open(bucket_name)
         return await self.indexes.change(bucket_name, change, deadline=deadline)
 
     def check_level(self, level: int) -> None:

@@ -11,7 +11,7 @@ from mesh.dataclass import dataclass
 from mesh.errors import ConflictError, FreecloudError, MissingError, UnavailableError
 from storage.index.index_buckets import BucketFacts
 from storage.index.index_entries import Versioning
-from storage.index.index_rules import BUCKET_NAME
+from storage.index.index_rules import BUCKET_NAME, is_system_bucket
 from storage.s3.errors import S3Error, not_implemented, s3_error
 from storage.s3.listing import OWNER, limit_of
 from storage.s3.objects import remove
@@ -42,7 +42,7 @@ async def list_buckets(request: S3Request) -> Response:
     prefix, after = request.query.get("prefix"), request.query.get("continuation-token", "")
     if names is None:
         await files.indexes.refresh_all()
-        found = files.buckets()
+        found = [bucket for bucket in files.buckets() if not is_system_bucket(bucket.name)]
     else:
         found = []
         for name in sorted(names):

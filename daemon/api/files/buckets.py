@@ -29,6 +29,7 @@ from mesh.errors import MissingError, UsageError
 from mesh.names import NodeId
 from storage.index.index_entries import Expiry
 from storage.index.index_expiry import wrong_expiry
+from storage.index.index_rules import is_system_bucket
 from storage.index.index_tables import KEYS_MAX
 from storage.objects.conditions import (
     refuse_conditions,
@@ -69,6 +70,7 @@ async def list_buckets(call: Call) -> Buckets:
         found = [files.bucket(name)] if name else files.indexes.buckets_at_hand()
     except MissingError:
         found = []
+    found = [bucket for bucket in found if not is_system_bucket(bucket.name)]
     return {
         "buckets": [
             {
@@ -185,7 +187,8 @@ async def rekey(call: Call) -> Rekeying:
     old = [bucket for bucket in found if work.old([bucket])]
     unavailable = [] if name else files.indexes.unavailable()
     await work.ask(old)
-    return {"buckets": [bucket.name for bucket in old], "objects": work.old(old), "unavailable_groups": unavailable}
+    names = [bucket.name for bucket in old if not is_system_bucket(bucket.name)]
+    return {"buckets": names, "objects": work.old(old), "unavailable_groups": unavailable}
 
 
 async def files_status(call: Call) -> FilesStatus:

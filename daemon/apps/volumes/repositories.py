@@ -1,0 +1,170 @@
+"""Stores the restic repositories of volumes, and the archives of `volumes import`, in a system bucket."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
+from typing import TYPE_CHECKING
+
+import trio
+
+from daemon.base.clock import deadline_in, wall_ms
+from daemon.cluster.leader_wait import CHANGE_S
+from mesh.errors import MissingError, NoQuorumError, UsageError
+from storage.chunks.chunks import CHUNK_BYTES, Plain
+from storage.index.index_entries import StoredObject
+from storage.index.index_tables import KEYS_MAX
+from storage.objects.incoming import Upload
+from storage.objects.service import Files
+
+if TYPE_CHECKING:
+    from daemon.apps.volumes.rest_server import CheckWrite, Emit, Listing
+    from scheduler.volumes.repository import Repository
+
+BUCKET = "_volumes"
+REPOSITORIES = "repositories/"
+UPLOADS = "uploads/"
+
+UPLOAD_KEPT_MS = 24 * 3600 * 1000
+
+READ_BYTES = 4 * CHUNK_BYTES
+"""The part of an upload that is in memory while it is read."""
+
+_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
+
+_DELETE_ORDER = ("snapshots/", "index/", "data/", "config", "")
+"""Each kind of file goes before those that it refers to, so that an interrupted delete leaves a valid repository."""
+
+
+class Repositories:
+    """The mesh's snapshot repositories and uploaded archives. Every node reaches all of them.
+
+    Methods raise UnavailableError if the file store has no quorum, and writes raise RefusedError while some nodes are
+    too old for system buckets.
+    """
+
+    def __init__(self, files: Files, *, now_ms: Callable[[], int] = wall_ms) -> None:
+        self._files = files.with_system_buckets()
+        self._uploads = _Objects(self._files, UPLOADS)
+        self._now_ms = now_ms
+
+    def serve(
+        self, repository_id: str, *, check_write: CheckWrite | None = None
+    ) -> AbstractAsyncContextManager[Repository]:
+        """Serve one repository to restic on a loopback port during the block; see `serve_repository`."""
+        from daemon.apps.volumes.rest_server import serve_repository
+
+        return serve_repository(self._repository(repository_id), check_write=check_write)
+
+    async def delete(self, repository_id: str) -> None:
+        """Delete every object of a repository. It is safe to repeat."""
+        repository = self._repository(repository_id)
+        for prefix in _DELETE_ORDER:
+            async for page in repository.objects(prefix):
+                for path, _ in page:
+                    await repository.delete(path)
+
+    async def put_upload(self, chunks: AsyncIterable[bytes]) -> str:
+        """Store an archive of unknown length, and return its random id."""
+        upload_id = secrets.token_hex(16)
+        await self._uploads.write(upload_id, chunks, 0)
+        return upload_id
+
+    @asynccontextmanager
+    async def read_upload(self, upload_id: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Open an uploaded archive for reading. Raises MissingError if it does not exist."""
+        size_bytes = await self._uploads.size(_checked(upload_id))
+        if size_bytes is None:
+            raise MissingError("the uploaded archive no longer exists", hint="import it again")
+        async with aclosing(self._upload_chunks(upload_id, size_bytes)) as chunks:
+            yield chunks
+
+    async def _upload_chunks(self, upload_id: str, size_bytes: int) -> AsyncGenerator[bytes, None]:
+        chunks: list[bytes] = []
+
+        async def collect(chunk: bytes) -> None:
+            chunks.append(chunk)
+
+        for first in range(0, size_bytes, READ_BYTES):
+            await self._uploads.read(upload_id, first, min(size_bytes, first + READ_BYTES), collect)
+            while chunks:
+                yield chunks.pop(0)
+
+    async def delete_upload(self, upload_id: str) -> None:
+        """Delete an uploaded archive. It is safe to repeat."""
+        await self._uploads.delete(_checked(upload_id))
+
+    async def delete_old_uploads(self, keep: Collection[str]) -> None:
+        """Delete the uploads that are older than a day, except those in `keep`."""
+        before_ms = self._now_ms() - UPLOAD_KEPT_MS
+        async for page in self._uploads.objects(""):
+            for upload_id, stored in page:
+                if stored.modified_ms < before_ms and upload_id not in keep:
+                    await self._uploads.delete(upload_id)
+
+    def _repository(self, repository_id: str) -> _Objects:
+        return _Objects(self._files, f"{REPOSITORIES}{_checked(repository_id)}/")
+
+
+def _checked(identifier: str) -> str:
+    if not _ID.fullmatch(identifier):
+        raise UsageError(f"invalid repository or upload id {identifier[:140]!r}")
+    return identifier
+
+
+class _Objects:
+    """The objects under one prefix of the bucket, as a `RepositoryStore`. The first write creates the bucket."""
+
+    def __init__(self, files: Files, prefix: str) -> None:
+        self._files = files
+        self._prefix = prefix
+
+    async def _refresh(self) -> bool:
+        """Catch up with the writes that any node has acknowledged, and return whether the bucket exists."""
+        if await self._files.refresh(BUCKET):
+            raise NoQuorumError("cannot read the snapshots of volumes", why="this node cannot reach a quorum")
+        with suppress(MissingError):
+            self._files.bucket(BUCKET)
+            return True
+        return False
+
+    async def size(self, path: str) -> int | None:
+        if not await self._refresh():
+            return None
+        stored = self._files.known(self._files.bucket(BUCKET), self._prefix + path)
+        return None if stored is None else stored.content.size_bytes
+
+    async def read(self, path: str, first: int, end: int, emit: Emit) -> None:
+        async def emit_bytes(piece: Plain) -> None:
+            await emit(bytes(piece))
+
+        stored = self._files.find(BUCKET, self._prefix + path)
+        await self._files.read(BUCKET, stored, emit_bytes, first=first, end=end)
+
+    async def write(self, path: str, chunks: AsyncIterable[bytes], size_bytes: int) -> None:
+        await self._files.ensure_system_bucket(BUCKET, deadline=deadline_in(CHANGE_S))
+        # A second config would make the whole repository unreadable.
+        unless = ("*",) if path == "config" else ()
+        upload = Upload("application/octet-stream", if_none_match=unless, size_bytes=size_bytes)
+        await self._files.put(BUCKET, self._prefix + path, chunks, upload, change_s=CHANGE_S)
+
+    async def delete(self, path: str) -> None:
+        if await self.size(path) is not None:
+            with suppress(MissingError):
+                await self._files.delete(BUCKET, self._prefix + path, deadline=deadline_in(CHANGE_S))
+
+    async def pages(self, folder: str) -> Listing:
+        async with aclosing(self.objects(f"{folder}/")) as pages:
+            async for page in pages:
+                yield [(path.removeprefix(f"{folder}/"), stored.content.size_bytes) for path, stored in page]
+
+    async def objects(self, prefix: str) -> AsyncGenerator[list[tuple[str, StoredObject]], None]:
+        """Yield pages of the objects whose paths start with `prefix`, each with its path."""
+        has_more, after = await self._refresh(), ""
+        while has_more:
+            page = self._files.page(BUCKET, prefix=self._prefix + prefix, delimiter="", after=after, limit=KEYS_MAX)
+            yield [(stored.key.removeprefix(self._prefix), stored) for stored in page.objects]
+            has_more, after = bool(page.after), page.after
+            await trio.lowlevel.checkpoint()

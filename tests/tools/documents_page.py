@@ -43,6 +43,7 @@ from daemon.documents import (
     telemetry,
     uploads,
     vault,
+    volumes,
 )
 from daemon.web.answers import LINES
 
@@ -57,6 +58,7 @@ SUBJECTS = (
     apps,
     detection,
     packages,
+    volumes,
     domains,
     ingress,
     metrics,

@@ -56,6 +56,14 @@ class MachineAdded(TypedDict):
     notices: list[str]  # what the user should know or do, one sentence each
 
 
+class Proxy(TypedDict):
+    """A local port that leads to an app, for as long as the command runs."""
+
+    app: str  # app name
+    port: int  # the app's port
+    address: str  # HOST:PORT on this machine
+
+
 class Completion(TypedDict):
     """A shell completion script."""
 
@@ -368,6 +376,7 @@ PRINTED: dict[str, Any] = {
     "vault disallow": vault.VaultStatus,
     "vault passphrase": vault.VaultStatus,
     "vault reset": vault.VaultStatus,
+    "proxy": Proxy,
     "dashboard": credentials.SignInLink,
     "doctor": Findings,
     "recover": recovery.Recovered,

@@ -28,6 +28,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "deploy": ("cli.commands.deploy", "deploy the app in this folder"),
     "apps": ("cli.commands.apps", "manage deployed apps"),
     "domains": ("cli.commands.domains", "manage the domains of apps and their certificates"),
+    "proxy": ("cli.commands.proxy", "open a port on this machine that leads to an app"),
     "storage": ("cli.storage.commands", "manage files and buckets"),
     "db": ("cli.db.commands", "query and manage the SQL database"),
     "backup": ("cli.backup.commands", "back up the whole mesh, and restore it"),

@@ -67,6 +67,20 @@ def run_session(client: Client, path: str, request: dict[str, Any], stdin: Input
                 exec_terminal.reset_screen()
 
 
+def receive_message(connection: WebSocket) -> bytes | dict[str, Any]:
+    """Return the daemon's next message as data or as a JSON object. Raise the error if it reports one."""
+    message = connection.receive()
+    if isinstance(message, bytes):
+        return message
+    try:
+        document = dict(json.loads(message))
+    except (ValueError, TypeError) as error:
+        raise ProtocolError("the daemon's message is not a JSON object", why=str(error)) from error
+    if "problem" in document:
+        raise problem_to_error(document["problem"])
+    return document
+
+
 class _Session:
     """The client of one `apps exec` session. The constructor starts the command, and `run` relays its streams."""
 
@@ -131,18 +145,10 @@ class _Session:
             self._connection.send(content)
 
     def _receive(self) -> bytes | dict[str, Any]:
-        message = self._connection.receive()
-        if isinstance(message, bytes):
-            if message[:1] not in (b"\1", b"\2"):
-                raise ProtocolError("the daemon sent output of an unknown stream")
-            return message
-        try:
-            document = dict(json.loads(message))
-        except (ValueError, TypeError) as error:
-            raise ProtocolError("the daemon's message is not a JSON object", why=str(error)) from error
-        if "problem" in document:
-            raise problem_to_error(document["problem"])
-        return document
+        message = receive_message(self._connection)
+        if isinstance(message, bytes) and message[:1] not in (b"\1", b"\2"):
+            raise ProtocolError("the daemon sent output of an unknown stream")
+        return message
 
     def _read_connection(self) -> None:
         while True:

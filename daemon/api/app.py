@@ -220,8 +220,8 @@ class Api:
         return answer
 
     async def _websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve events or an exec session, after the same checks as for a request; a foreign Origin is refused."""
-        exec_in = app_exec.app_of_websocket(scope["path"])
+        """Serve events or an app session, after the same checks as for a request; a foreign Origin is refused."""
+        session = app_exec.session_of_websocket(scope["path"])
         try:
             request = Request({**scope, "type": "http", "method": "GET"}, receive)
             self._check_origin(request)
@@ -229,12 +229,8 @@ class Api:
                 await self._live_sockets().serve(partial(self._auth.authenticate, scope=scope), receive, send)
                 return
             principal = await self._principal(request)
-            if exec_in is not None:
-                principal.require("admin")
-                from daemon.api.apps.exec_websocket import serve_exec  # most nodes never need it
-
-                with self._streams.place(principal):
-                    await serve_exec(self._services, exec_in, partial(self._auth.check_still, principal), receive, send)
+            if session is not None:
+                await self._serve_session(principal, *session, receive, send)
                 return
             if scope["path"] != "/v1/events":
                 raise MissingError("this path does not accept WebSocket connections")
@@ -243,10 +239,20 @@ class Api:
                 await events.serve_websocket(self._services, partial(self._auth.check_still, principal), receive, send)
         except FreecloudError as error:
             self._services.refusals.add_error(error)
-            if exec_in is not None:
+            if session is not None:
                 await _refusal(error)(scope, receive, send)
             else:
                 await send({"type": "websocket.close", "code": 1008})
+
+    async def _serve_session(self, principal: Principal, app: str, kind: str, receive: Receive, send: Send) -> None:
+        principal.require("admin")
+        from daemon.api.apps.exec_websocket import serve_exec  # most nodes never need these
+        from daemon.api.apps.proxy import serve_proxy
+        from daemon.api.apps.websocket_client import WebSocketClient
+
+        client = WebSocketClient(partial(self._auth.check_still, principal), receive, send)
+        with self._streams.place(principal):
+            await client.serve(self._services, app, serve_exec if kind == "exec" else serve_proxy)
 
     def _call(self, principal: Principal, request: Request) -> Call:
         return Call(self._services, principal, request, self._bodies, self._auth)

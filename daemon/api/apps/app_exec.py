@@ -34,11 +34,11 @@ async def exec_app(call: Call) -> Lines[ExecLine]:
     return Lines(lambda emit: _execute(call.services, assignment.node, request, emit))
 
 
-def app_of_websocket(path: str) -> str | None:
-    """Return the app's name if this is the path of an exec session (`exec_websocket.py`)."""
+def session_of_websocket(path: str) -> tuple[str, str] | None:
+    """Return the app's name and the kind if this is the path of a session (`exec_websocket.py` or `proxy.py`)."""
     match path.split("/"):
-        case ["", "v1", "apps", name, "exec"] if name.isprintable():
-            return name
+        case ["", "v1", "apps", name, "exec" | "proxy" as kind] if name.isprintable():
+            return name, kind
     return None
 
 

@@ -15,7 +15,6 @@ Each side may have `window` bytes of data unacknowledged. Closing the WebSocket 
 
 from __future__ import annotations
 
-import json
 from contextlib import suppress
 from typing import Any
 
@@ -23,17 +22,12 @@ import trio
 
 from consensus.ledger.records import Assignment
 from daemon.api.apps.app_exec import choose_replica
+from daemon.api.apps.websocket_client import WebSocketClient, parse_message
 from daemon.api.services import Services
-from daemon.api.views import by_name
 from daemon.base.clock import deadline_in
-from daemon.web.answers import Allow
-from daemon.web.problems import problem
-from daemon.web.validation import parse, schema
-from mesh.errors import FreecloudError, ProtocolError, UnreachableError, UpgradeNeeded, UsageError
-from mesh.http.asgi import Receive, Send
-from mesh.http.messages import PeerGone
+from daemon.web.validation import schema
+from mesh.errors import ProtocolError, UnreachableError, UpgradeNeeded, UsageError
 from mesh.link.methods import rebuilt
-from mesh.rpc.failures import leaves_of, sole_error
 from scheduler import exec_messages as messages
 from scheduler.app_exec import check_command
 from scheduler.exec_messages import DATA_BYTES_MAX, STDIN, WINDOW_BYTES, ExecChannel
@@ -45,36 +39,12 @@ START = schema(
 )
 CONTROL = schema(("type",), type="string", rows="integer", columns="integer", bytes="integer")
 
-FIRST_MESSAGE_S_MAX = 10.0
 CONNECT_S_MAX = 20.0
-CHECK_TOKEN_EVERY_S = 2.0
-TEXT_BYTES_MAX = 256 * 1024
 TERM_LENGTH_MAX = 64
 
 
-async def serve_exec(services: Services, app: str, allow: Allow, receive: Receive, send: Send) -> None:
-    """Accept the WebSocket of an authorized client and serve it. Errors from here on are sent as messages."""
-    await receive()
-    with suppress(PeerGone):
-        await send({"type": "websocket.accept"})
-        client = _Client(allow, receive, send)
-        try:
-            await _serve(services, app, client)
-        except (FreecloudError, BaseExceptionGroup) as failure:
-            if any(isinstance(leaf, PeerGone) for leaf in leaves_of(failure)):
-                return
-            error = by_name(services, sole_error(failure))
-            services.refusals.add_error(error)
-            await client.send_text({"problem": problem(error)})
-
-
-async def _serve(services: Services, app: str, client: _Client) -> None:
-    first = None
-    with trio.move_on_after(FIRST_MESSAGE_S_MAX):
-        first = await client.receive()
-    if not isinstance(first, str):
-        raise UsageError(f"the first message must be a JSON object, sent within {FIRST_MESSAGE_S_MAX:g} s")
-    wanted = _parse(first, START)
+async def serve_exec(services: Services, app: str, client: WebSocketClient) -> None:
+    wanted = await client.receive_first(START)
     assignment = choose_replica(services, app, wanted)
     check_command(tuple(wanted["command"]))
     _check_level(services, assignment)
@@ -104,14 +74,14 @@ def _check_level(services: Services, assignment: Assignment) -> None:
         )
 
 
-async def _relay_input(client: _Client, channel: ExecChannel, start: messages.Start) -> None:
+async def _relay_input(client: WebSocketClient, channel: ExecChannel, start: messages.Start) -> None:
     # If the other node has closed the tunnel, `_relay_output` still has to read its last messages.
     with suppress(trio.BrokenResourceError):
         await channel.send(start)
         while True:
             received = await client.receive()
             if isinstance(received, str):
-                await channel.send(_control_message(_parse(received, CONTROL)))
+                await channel.send(_control_message(parse_message(received, CONTROL)))
                 continue
             if received[:1] != bytes([STDIN]):
                 raise UsageError("a binary message must begin with stream number 0")
@@ -130,7 +100,9 @@ def _control_message(document: dict[str, Any]) -> messages.Message:
     raise UsageError("invalid message", why="expected eof, ack with bytes, or resize with rows and columns")
 
 
-async def _relay_output(client: _Client, channel: ExecChannel, assignment: Assignment, is_trusted: bool) -> None:
+async def _relay_output(
+    client: WebSocketClient, channel: ExecChannel, assignment: Assignment, is_trusted: bool
+) -> None:
     while True:
         try:
             message = await channel.receive()
@@ -138,7 +110,7 @@ async def _relay_output(client: _Client, channel: ExecChannel, assignment: Assig
             raise UnreachableError(f"lost the connection to node {assignment.node}") from error
         match message:
             case messages.Data(stream, content) if stream in (messages.STDOUT, messages.STDERR):
-                await client.send_data(stream, content)
+                await client.send_bytes(bytes([stream]) + content)
             case messages.Ack(size_bytes):
                 await client.send_text({"type": "ack", "bytes": size_bytes})
             case messages.Started():
@@ -151,40 +123,3 @@ async def _relay_output(client: _Client, channel: ExecChannel, assignment: Assig
                 raise rebuilt(failure)
             case _:
                 raise ProtocolError(f"unexpected message from node {assignment.node} in the exec session")
-
-
-def _parse(text: str, expected: dict[str, Any]) -> dict[str, Any]:
-    content = text.encode()
-    if len(content) > TEXT_BYTES_MAX:
-        raise UsageError(f"the message is longer than {TEXT_BYTES_MAX} bytes")
-    return parse(content, expected)
-
-
-class _Client:
-    """The WebSocket to an `apps exec` client. No data passes after its API token has been revoked or has expired."""
-
-    def __init__(self, allow: Allow, receive: Receive, send: Send) -> None:
-        self._allow = allow
-        self._receive = receive
-        self._send = send
-
-    async def receive(self) -> str | bytes:
-        message = await self._receive()
-        if message["type"] != "websocket.receive":
-            raise PeerGone("the client disconnected")
-        await self._allow()
-        content: str | bytes = message["text"] if "text" in message else message["bytes"]
-        return content
-
-    async def send_data(self, stream: int, content: bytes) -> None:
-        await self._allow()
-        await self._send({"type": "websocket.send", "bytes": bytes([stream]) + content})
-
-    async def send_text(self, document: dict[str, Any]) -> None:
-        await self._send({"type": "websocket.send", "text": json.dumps(document)})
-
-    async def keep_checking(self) -> None:
-        """End a silent session, too, when its token is no longer valid."""
-        while True:
-            await trio.sleep(CHECK_TOKEN_EVERY_S)
-            await self._allow()

@@ -1,0 +1,85 @@
+"""The node's end of a WebSocket to an app's replica, as `apps exec` and `freecloud proxy` use it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any
+
+import trio
+
+from daemon.api.services import Services
+from daemon.api.views import by_name
+from daemon.web.answers import Allow
+from daemon.web.problems import problem
+from daemon.web.validation import parse
+from mesh.errors import FreecloudError, UsageError
+from mesh.http.asgi import Receive, Send
+from mesh.http.messages import PeerGone
+from mesh.rpc.failures import leaves_of, sole_error
+
+FIRST_MESSAGE_S_MAX = 10.0
+CHECK_TOKEN_EVERY_S = 2.0
+TEXT_BYTES_MAX = 256 * 1024
+
+
+class WebSocketClient:
+    """The WebSocket to an authorized client. No data passes after its API token has been revoked or has expired."""
+
+    def __init__(self, allow: Allow, receive: Receive, send: Send) -> None:
+        self._allow = allow
+        self._receive = receive
+        self._send = send
+
+    async def serve(
+        self, services: Services, app: str, session: Callable[[Services, str, WebSocketClient], Awaitable[None]]
+    ) -> None:
+        """Accept the WebSocket and run the session on it. Errors from here on are sent as messages."""
+        await self._receive()
+        with suppress(PeerGone):
+            await self._send({"type": "websocket.accept"})
+            try:
+                await session(services, app, self)
+            except (FreecloudError, BaseExceptionGroup) as failure:
+                if any(isinstance(leaf, PeerGone) for leaf in leaves_of(failure)):
+                    return
+                error = by_name(services, sole_error(failure))
+                services.refusals.add_error(error)
+                await self.send_text({"problem": problem(error)})
+
+    async def receive_first(self, expected: dict[str, Any]) -> dict[str, Any]:
+        first = None
+        with trio.move_on_after(FIRST_MESSAGE_S_MAX):
+            first = await self.receive()
+        if not isinstance(first, str):
+            raise UsageError(f"the first message must be a JSON object, sent within {FIRST_MESSAGE_S_MAX:g} s")
+        return parse_message(first, expected)
+
+    async def receive(self) -> str | bytes:
+        message = await self._receive()
+        if message["type"] != "websocket.receive":
+            raise PeerGone("the client disconnected")
+        await self._allow()
+        content: str | bytes = message["text"] if "text" in message else message["bytes"]
+        return content
+
+    async def send_bytes(self, content: bytes) -> None:
+        await self._allow()
+        await self._send({"type": "websocket.send", "bytes": content})
+
+    async def send_text(self, document: dict[str, Any]) -> None:
+        await self._send({"type": "websocket.send", "text": json.dumps(document)})
+
+    async def keep_checking(self) -> None:
+        """End a silent session, too, when its token is no longer valid."""
+        while True:
+            await trio.sleep(CHECK_TOKEN_EVERY_S)
+            await self._allow()
+
+
+def parse_message(text: str, expected: dict[str, Any]) -> dict[str, Any]:
+    content = text.encode()
+    if len(content) > TEXT_BYTES_MAX:
+        raise UsageError(f"the message is longer than {TEXT_BYTES_MAX} bytes")
+    return parse(content, expected)

@@ -6,7 +6,7 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands import app_exec, app_packages, app_removal, app_settings, autoscaling
+from cli.commands import app_exec, app_packages, app_ports, app_removal, app_settings, autoscaling
 from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, client_of, verb, verbs
@@ -157,6 +157,9 @@ def show_app(options: argparse.Namespace) -> int:
     ]
     output.table(["replica", "health", "release", "node", "zone", "restarts", "updated", "detail"], rows)
     autoscaling.print_changes(app)
+    if published := app.get("published"):
+        output.line("")
+        app_ports.print_published(app["name"], published)
     if settings := app.get("settings"):  # an older daemon sends none of these fields
         output.line("")
         app_settings.print_settings(settings, with_defaults=options.all)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli import output
+from cli.commands.app_ports import print_published
 from cli.commands.app_urls import loopback_warning, usable_urls
 from daemon.client import Client
 from mesh.errors import FailedError
@@ -86,6 +87,8 @@ def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> 
     output.line(f"{final['app']} release {final['release']} is healthy")
     for url in urls:
         output.line(f"  {url}")
+    if published := final.get("published"):
+        print_published(final["app"], published)
     if not final["urls"]:
         output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
     elif any(url.endswith(f"/apps/{final['app']}/") for url in urls):

@@ -8,6 +8,7 @@ from consensus.groups.recovery import GroupRecovery
 from consensus.groups.service import Groups
 from daemon.apps.domains.service import Domains
 from daemon.apps.packages.locks import Locks
+from daemon.apps.ports.service import PublishedPorts
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
@@ -69,6 +70,7 @@ class Services(NodeCore):
     exec: AppExec
     ingress: Ingress
     connector: ServiceConnector
+    ports: PublishedPorts
     domains: Domains
     files: Files
     versions: Versions

@@ -109,6 +109,10 @@ def app_summary(services: Services, name: str) -> AppSummary:
     debts = [] if len(holders) >= 2 else [f"the source of release {app.current} is stored on only one node"]
     if text := services.scheduler.crowded(name):
         debts.append(text)
+    if state.ports.releases:
+        from daemon.api.apps.published import port_warnings
+
+        debts += port_warnings(services, services.ports, name)
     placed = _placed(services, name)
     manifest = decode_manifest(state.releases[name, app.current].manifest)
     is_stopped = state.runs.is_stopped(name)
@@ -149,7 +153,7 @@ def app_document(services: Services, name: str) -> App:
     current = services.ledger.state.releases[name, app.current]
     project = DETECTED.search(current.manifest_text)
     manifest = decode_manifest(current.manifest)
-    return {
+    document: App = {
         **summary,  # type: ignore[typeddict-item]  # `autoscaler` needs the leader, so the route adds it
         "kind": "worker" if manifest.kind is AppKind.WORKER else "web",
         "placed": _placed(services, name),
@@ -166,6 +170,11 @@ def app_document(services: Services, name: str) -> App:
         "commit": manifest.origin.commit or None,
         "dirty": manifest.origin.is_dirty,
     }
+    if name in services.ledger.state.ports.owners().values():
+        from daemon.api.apps.published import port_documents
+
+        document["published"] = port_documents(services, services.ports, name)
+    return document
 
 
 def detection_rules(manifest_text: str) -> int | None:

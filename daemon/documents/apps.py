@@ -216,6 +216,17 @@ class CronJob(TypedDict):
     next_at: str | None  # Time of the next run (ISO 8601, UTC); null if there is none, or the app is stopped
 
 
+class PublishedPort(TypedDict):
+    """One published port of an app on one trusted node."""
+
+    port: int  # Port that the node opens
+    app_port: int  # The app's port that it leads to
+    node: str  # Name of the node
+    address: str | None  # HOST:PORT, with the host of the node's ingress; null if that is unknown
+    state: Literal["open", "failed", "closed"]  # closed if the node is down, or is a gateway and the app is not public
+    detail: str  # Why it is not open; otherwise empty
+
+
 class App(AppSummary):
     """One app with its replicas and releases."""
 
@@ -231,6 +242,7 @@ class App(AppSummary):
     detection: NotRequired[int | None]  # Version of the rules that detected it; null if it has a manifest
     bucket: NotRequired[str | None]  # Bucket that it has an access key for; null if none, absent on an older node
     sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
+    published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
     removed_settings: NotRequired[list[str]]  # Keys that `apps unset` removed, or that `apps set` left empty
@@ -299,6 +311,7 @@ class DeployLine(TypedDict):
     log_at: list[str]  # Time of each line in `log` (ISO 8601, UTC)
     output: list[str]  # New output of the build or the release command
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
+    published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
 
 
 class Scaled(TypedDict):

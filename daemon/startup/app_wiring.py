@@ -18,6 +18,7 @@ from daemon.apps.domains.service import Domains
 from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.locks import FETCH_LOCK, Locks
 from daemon.apps.packages.source import package_source
+from daemon.apps.ports.service import PublishedPorts
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -163,6 +164,7 @@ class AppServices:
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._remote_apps.run)
         nursery.start_soon(self._leader.run)
+        tasks.start("published ports", self._ports.run)
         tasks.start("autoscaling", self._autoscaling.run)
         views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
         tasks.start("replica events", partial(watch_replicas, views, wait, note))
@@ -344,6 +346,9 @@ class AppServices:
         member = state.members.get(node_id)
         return bool(member and member.trusted and state.mesh and state.mesh.feature_level >= SERVICES_LEVEL)
 
+    def _private_ports(self) -> set[int]:
+        return {replica.port_given for replica in self._runner.replicas()}
+
     def _set_routes(self, routes: RouteTable) -> None:
         members, views = self._mesh.ledger.state.members, self._mesh.views.view()
         self._ingress.balancer.set_factors(cost_factors(routes.targets(), self._me, members, views))
@@ -438,6 +443,7 @@ class AppServices:
             read_sample, core, storage.census, self._database, self._ingress, self._metrics, self._runner
         )
         self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
+        self._ports = PublishedPorts(core, server, self._connector, self._private_ports)
         self._keeper = Keeper(core, self._sleep)
         self._shards = Shards(core, mesh.store, self._shard_calls)
         self._exports = Exports(core, self._read_sample, server)
@@ -492,6 +498,7 @@ class AppServices:
             exec=self._exec,
             ingress=self._ingress,
             connector=self._connector,
+            ports=self._ports,
             domains=self._domains,
             files=self._storage.files,
             chunks=self._storage.chunks,

@@ -206,8 +206,8 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock", "Upgrade"}
-"""Documents that an idle, healthy mesh of one version, whose apps use no packages, never returns."""
+NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock", "PublishedPort", "Upgrade"}
+"""Documents that an idle, healthy mesh of one version, whose apps use no packages or ports, never returns."""
 
 MAYBE_MET = {"SandboxProblem"}
 """Documents that depend on the machine and the user."""
@@ -709,5 +709,6 @@ def test_every_command_prints_what_its_page_says(
     assert not misfits_printed("recover", recovered.out)
     run.add("backup restore")  # it needs an empty mesh; test_old_archives.py checks it
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
+    run.add("proxy")  # it runs until it is interrupted; shared/test_ports.py checks it
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

@@ -214,7 +214,10 @@ class _Rollout:
             ]
             await self._relay.drain()
             text = f"release {release} is healthy"
-            return deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
+            line = deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
+            if "published" in told:
+                line["published"] = told["published"]
+            return line
         await self._relay.drain()
         log = await self._failure_log()
         why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"

@@ -1,0 +1,33 @@
+"""Derives from the cluster state the app that each published port leads to. No I/O."""
+
+from __future__ import annotations
+
+from consensus.ledger.ledger_ports import live_releases
+from consensus.ledger.ledger_state import LedgerState
+from mesh.dataclass import dataclass
+from scheduler.manifest.manifest import decode_manifest
+
+
+@dataclass(frozen=True, slots=True)
+class Publication:
+    """The destination of one published port."""
+
+    app: str
+    app_port: int
+    is_public: bool  # gateways open the port too
+
+
+def publications(state: LedgerState, app: str = "") -> dict[int, Publication]:
+    """Map each published port, or only those of one app, to its destination.
+
+    During a rollout, a port that only the previous release lists stays open, but is public only if both releases are.
+    """
+    found = {}
+    for port, name in state.ports.owners().items():
+        if app not in ("", name):
+            continue
+        releases = (state.releases.get((name, number)) for number in live_releases(state.apps[name]))
+        manifests = [decode_manifest(release.manifest) for release in releases if release is not None]
+        listing = next(manifest for manifest in manifests if port in dict(manifest.network.publish))
+        found[port] = Publication(name, dict(listing.network.publish)[port], listing.public and manifests[0].public)
+    return found

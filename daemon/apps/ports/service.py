@@ -1,0 +1,84 @@
+"""The entry point for published ports on a trusted node. It imports the listeners when an app first publishes one.
+
+A node that cannot open a port tells the others after each attempt, so that `status` on any node can report it. Nodes
+without such a failure send nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Mapping
+from typing import TYPE_CHECKING
+
+import trio
+
+from mesh.dataclass import dataclass
+from mesh.names import NodeId, Role
+from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
+from mesh.versioned import Codec, Limits
+
+if TYPE_CHECKING:
+    from daemon.cluster.core import NodeCore
+    from scheduler.services.connector import ServiceConnector
+
+RETRY_S = 5.0
+"""The interval between attempts to open a port."""
+
+REPORT_LIFE_S = 4 * RETRY_S
+
+REPORTS = Codec(Limits(text_bytes_max=1024))
+
+
+@REPORTS.message("ports.failures")
+@dataclass(frozen=True, slots=True)
+class BindFailures:
+    """All published ports that the sender cannot open, each with the reason."""
+
+    ports: tuple[tuple[int, str], ...]
+
+
+REPORT_FAILURES: Method[BindFailures, None] = Method(
+    "ports.report-failures", BindFailures, None, REPORTS, Role.TRUSTED, Priority.CONTROL, CallType.NOTICE
+)
+
+
+class PublishedPorts:
+    """Opens the ports that apps publish, and knows which of them any node has failed to open.
+
+    Args:
+        private_ports: Returns the ports that this node has given to replicas or opened for them.
+    """
+
+    def __init__(
+        self,
+        core: NodeCore,
+        server: RpcServer,
+        connector: ServiceConnector,
+        private_ports: Callable[[], Container[int]],
+    ) -> None:
+        self._core = core
+        self._connector = connector
+        self._private_ports = private_ports
+        self._reports: dict[NodeId, tuple[float, Mapping[int, str]]] = {}  # with the time of arrival
+        server.register(REPORT_FAILURES, self._take_report)
+
+    async def run(self) -> None:
+        core = self._core
+        while not core.ledger.state.ports.releases:
+            await core.pulse.wait_after(core.pulse.count)
+        from daemon.apps.ports.listeners import Listeners
+
+        await Listeners(core, self._connector, self._private_ports, self._send_report).run()
+
+    def failure(self, node_id: NodeId, port: int) -> str:
+        """Return why a node cannot open a port; "" if it has reported no failure."""
+        arrived_at, reasons = self._reports.get(node_id, (0.0, {}))
+        return reasons.get(port, "") if trio.current_time() - arrived_at < REPORT_LIFE_S else ""
+
+    def _send_report(self, reasons: Mapping[int, str]) -> None:
+        report = BindFailures(tuple(sorted(reasons.items())))
+        for node_id, member in self._core.ledger.state.active_members().items():
+            if member.trusted:
+                self._core.peers.notify(node_id, REPORT_FAILURES, report)
+
+    def _take_report(self, caller: Caller, report: BindFailures) -> None:
+        self._reports[caller.node_id] = trio.current_time(), dict(report.ports)

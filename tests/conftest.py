@@ -26,6 +26,7 @@ from tests.e2e.cluster import TASK_FAILURES, TIMING
 from tests.e2e.uplink import uplink as uplink
 from tests.postgres import postgres as postgres
 from tests.tiers import FULL_SIZE, assign_tier
+from tests.tools import restic
 
 TEST_DEADLINE_S = 300
 """A test that hangs fails here, long before the whole run would: tenfold what nearly all of them take."""
@@ -48,7 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--full-size"):
         os.environ[FULL_SIZE] = "1"
     # Debian leaves these off an ordinary user's PATH, and they hold servers such as nginx that need no root.
-    folders = [*os.environ["PATH"].split(os.pathsep), "/usr/sbin", "/sbin"]
+    folders = [*os.environ["PATH"].split(os.pathsep), "/usr/sbin", "/sbin", str(restic.FOLDER)]
     os.environ["PATH"] = os.pathsep.join(dict.fromkeys(folders))
     # A shell has what it runs in the background ignore Ctrl-C, and so would every command that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

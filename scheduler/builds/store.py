@@ -28,7 +28,7 @@ from pathlib import Path
 
 from mesh.dataclass import dataclass
 from scheduler.agent.replica_files import BUILD_RECORD, Built, ReplicaFolder, RunnerFolders, read_built
-from scheduler.builds.toolchain import INDEX_CACHE, SCRATCH, is_installed, load_toolchain
+from scheduler.builds.toolchain import INDEX_CACHE, PROGRAM, SCRATCH, is_installed, load_toolchain
 
 MARK = ".complete"
 TRASH = ".trash"
@@ -184,9 +184,13 @@ def discard_unused(folders: RunnerFolders, apps: Container[str], busy: Collectio
 
 
 def _unused_packages(folders: RunnerFolders, needed: Container[str], *, is_busy: bool) -> Iterator[Path]:
-    """Yield old environments that no build uses, an old index, and the remains of interrupted installs."""
+    """Yield old environments that no build uses, an old index, and the remains of interrupted installs.
+
+    The node's own programs are installed and used without a build. Each use renews their time, and the scratch
+    directory of their install is kept for a day.
+    """
     for path in () if is_busy else folders.packages.glob("*"):
-        if path.name == INDEX_CACHE:
+        if path.name == INDEX_CACHE or (path.name.startswith(PROGRAM) and SCRATCH not in path.name):
             yield from filter(_is_expired, [path])
         elif path.name.startswith(SCRATCH) or (
             path.name not in needed and time.time() - path.lstat().st_mtime >= UNUSED_PACKAGES_S_MAX

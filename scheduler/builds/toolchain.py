@@ -2,6 +2,7 @@
 
 packages/HASH/         an environment, which every app with the same packages shares read-only
 packages/.new-RANDOM/  an install in progress
+packages/program-NAME/ a program that the node itself runs, such as restic
 packages/.index/       the cached package index
 """
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 SCRATCH = ".new-"
 INDEX_CACHE = ".index"
+PROGRAM = "program-"
 
 PackageSource = Callable[["ReplicaPlan", Mapping[str, str], "BuildLog"], Awaitable[str]]
 """Installs a plan's packages if necessary, and returns the name of their environment, or "" if it needs none.

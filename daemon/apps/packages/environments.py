@@ -22,7 +22,7 @@ from mesh.errors import FailedError, FreecloudError, ProtocolError
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.builds.output import BuildLog
 from scheduler.builds.store import digest
-from scheduler.builds.toolchain import SCRATCH, is_installed
+from scheduler.builds.toolchain import PROGRAM, SCRATCH, is_installed
 from scheduler.manifest.version_ranges import in_range, parse_version
 from scheduler.runtimes.messages import BUILD_FAILED, STEP_BEGIN, STEP_END, ReplicaPlan
 
@@ -90,23 +90,27 @@ class Environments:
             log.note(f"{STEP_BEGIN}Installing {title} from conda-forge ({len(lock.files)} in all, {size:.1f} MiB)")
             started = trio.current_time()
             try:
-                await self._install(lock, prefix, log.note)
+                async with self._slots:
+                    await install_environment(self._channel, lock, prefix, log.note)
             except BaseException as error:
                 log.note(STEP_END + (str(error) if isinstance(error, FreecloudError) else "packages were interrupted"))
                 raise
             log.note(f"{STEP_END}packages installed in {trio.current_time() - started:.1f} s")
         return name
 
-    async def _install(self, lock: PackageLock, prefix: Path, report: Callable[[str], None]) -> None:
-        scratch = prefix.with_name(SCRATCH + secrets.token_hex(8))
-        async with self._slots:
-            try:
-                await trio.to_thread.run_sync(self._channel.make_folder, scratch)
-                await self._channel.install(lock, scratch, prefix, report)
-                await trio.to_thread.run_sync(_publish, scratch, prefix)
-            finally:
-                with trio.CancelScope(shield=True):
-                    await trio.to_thread.run_sync(remove_tree, scratch)
+
+async def install_environment(channel: Channel, lock: PackageLock, prefix: Path, report: Callable[[str], None]) -> None:
+    """Install a lock's packages under another name, and then rename that directory to `prefix`."""
+    scratch = prefix.with_name(
+        (prefix.name if prefix.name.startswith(PROGRAM) else "") + SCRATCH + secrets.token_hex(8)
+    )
+    try:
+        await trio.to_thread.run_sync(channel.make_folder, scratch)
+        await channel.install(lock, scratch, prefix, report)
+        await trio.to_thread.run_sync(_publish, scratch, prefix)
+    finally:
+        with trio.CancelScope(shield=True):
+            await trio.to_thread.run_sync(remove_tree, scratch)
 
 
 def _publish(scratch: Path, prefix: Path) -> None:

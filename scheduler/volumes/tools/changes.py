@@ -1,0 +1,60 @@
+"""Tells whether a volume has changed since its last snapshot, without starting a process. Every function blocks.
+
+STATE/saved.json   the daemon's record of the last snapshot from this directory
+STATE/work/        the worker's mirror and notes; it belongs to the app's user, so the daemon never reads it
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from mesh.dataclass import dataclass
+from scheduler.runtimes.procfs import boot_id
+from scheduler.volumes.tools.model import Source
+from scheduler.volumes.tools.worker.tree import fingerprint, walk
+
+RECORD = "saved.json"
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """The last snapshot that was taken of a directory."""
+
+    snapshot: str
+    size_bytes: int
+    fingerprint: str  # of the directory; "" if a change could leave it the same
+
+
+def has_changed(source: Source) -> bool:
+    """Return False only if the directory certainly equals its parent snapshot. Lists directories, and opens no file."""
+    return unchanged_record(source) is None
+
+
+def unchanged_record(source: Source) -> Record | None:
+    """Return the record of the parent snapshot if the directory certainly equals it."""
+    record = read_record(source)
+    try:
+        if record and record.fingerprint and record.fingerprint == fingerprint(walk(str(source.folder))):
+            return record
+    except OSError:
+        return None  # taking a snapshot reports the cause
+    return None
+
+
+def read_record(source: Source) -> Record | None:
+    """Return the record if it describes the parent snapshot. A power cut may lose ctimes, so it lasts for one boot."""
+    try:
+        boot, *fields = json.loads((source.state / RECORD).read_bytes())
+        record = Record(*fields)
+    except (OSError, ValueError, TypeError):
+        return None
+    return record if (boot, record.snapshot) == (boot_id(), source.parent) else None
+
+
+def write_record(state: Path, record: Record) -> None:
+    (state / RECORD).write_text(json.dumps([boot_id(), record.snapshot, record.size_bytes, record.fingerprint]))
+
+
+def remove_record(state: Path) -> None:
+    (state / RECORD).unlink(missing_ok=True)

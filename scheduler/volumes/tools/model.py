@@ -1,0 +1,42 @@
+"""The arguments and results of the volume tools."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from mesh.dataclass import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """The user and the scratch directory of one operation on an app's volumes."""
+
+    user: str  # the name for `Sandbox.owner_of`, which must give the uid of the app's own runs
+    folder: Path  # its parent exists, and the user can traverse it; the caller removes it
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A volume to take a snapshot of."""
+
+    name: str
+    folder: Path
+    state: Path  # holds the mirror and the notes; the tools create it, and the caller removes it with `folder`
+    pause: bool
+    parent: str  # the id of the volume's latest snapshot, or ""
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """A snapshot of a volume."""
+
+    snapshot: str  # the parent's id if nothing changed; `EMPTY` for a volume without files
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """An executable on this machine."""
+
+    path: Path  # without links
+    readable: tuple[Path, ...] = ()  # what a sandbox must show for it, besides the system's directories

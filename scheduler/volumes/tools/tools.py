@@ -1,0 +1,202 @@
+"""Saves, restores, imports and exports the volumes of one node.
+
+An app has one restic repository, in which each snapshot holds the contents of one volume. All file access happens in
+a worker, which runs in the sandbox as the app's user. Every method raises a FreecloudError with the cause of a
+failure, and kills its processes when it is cancelled.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from mesh.errors import DeadlineError, MissingError, UsageError
+from scheduler.runtimes.procfs import boot_id
+from scheduler.runtimes.runtime import NodeAppLimits, Runtime
+from scheduler.runtimes.sandbox import Sandbox
+from scheduler.volumes.repository import Repository
+from scheduler.volumes.tools import changes, dumping
+from scheduler.volumes.tools.model import Job as Job
+from scheduler.volumes.tools.model import Program as Program
+from scheduler.volumes.tools.model import Saved as Saved
+from scheduler.volumes.tools.model import Source as Source
+from scheduler.volumes.tools.worker.restic import EMPTY
+from scheduler.volumes.tools.workers import Task, Workers, disk_errors, make_passage
+
+UPLOAD_IDLE_S = 600.0
+
+
+class VolumeTools:
+    """The operations on the files of volumes.
+
+    Args:
+        programs: Finds or installs a program by its name.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        sandbox: Sandbox,
+        allowance: NodeAppLimits,
+        programs: Callable[[str], Awaitable[Program]],
+    ) -> None:
+        self._workers = Workers(runtime, sandbox, allowance)
+        self._programs = programs
+
+    async def save(
+        self,
+        job: Job,
+        sources: Sequence[Source],
+        repository: Repository,
+        paused: Callable[[], AbstractAsyncContextManager[None]],
+    ) -> dict[str, Saved]:
+        """Take a snapshot of each source. Those with `pause` are saved as they were at one instant.
+
+        Args:
+            paused: Pauses the app during its block, and raises if the pause ended early. It is used at most once.
+        """
+        what = "cannot take a snapshot"
+        _check_ids(*(source.parent for source in sources if source.parent))
+        if not repository.exists:
+            sources = [source if source.parent == EMPTY else replace(source, parent="") for source in sources]
+        saved = await trio.to_thread.run_sync(_unchanged, sources)
+        changed = [source for source in sources if source.name not in saved]
+        if not changed:
+            return saved
+        restic = await self._programs("restic")
+        with disk_errors(what):
+            await self._workers.abandon(job)
+            volumes = [await trio.to_thread.run_sync(self._prepare, job, source) for source in changed]
+        request = {"task": "save", "volumes": volumes, "exists": repository.exists, "boot_id": boot_id()}
+        folders, states = [source.folder for source in changed], [Path(volume["state"]) for volume in volumes]
+        async with self._workers.start(job, Task(what, request, folders, states, repository, restic)) as worker:
+            if any(source.pause for source in changed):
+                await worker.expect("ready")
+                async with paused():
+                    await worker.send("paused")
+                    await worker.expect("copied")
+                await worker.send("resumed")
+            results = await worker.expect("result")
+        for source in changed:
+            record = changes.Record(*results[source.name])
+            _check_ids(record.snapshot)
+            with disk_errors(what):
+                await trio.to_thread.run_sync(changes.write_record, source.state, record)
+            saved[source.name] = Saved(record.snapshot, record.size_bytes)
+        return saved
+
+    async def restore(self, job: Job, repository: Repository, snapshot: str, into: Path, base: str = "") -> None:
+        """Make `into` equal to the snapshot, whatever it held, and flush it.
+
+        Args:
+            base: A snapshot that `into` was restored from and still equals. Only the difference is then verified.
+        """
+        what = "cannot restore the snapshot"
+        _check_ids(snapshot, base or EMPTY)
+        restic = await _restic_for(self._programs, what, repository, snapshot)
+        with disk_errors(what):
+            await self._workers.abandon(job)
+            was_kept = await trio.to_thread.run_sync(self._workers.give, job, into)
+        request = {"task": "restore", "snapshot": snapshot, "into": str(into), "base": base if was_kept else ""}
+        async with self._workers.start(job, Task(what, request, (), (into,), repository, restic)) as worker:
+            await worker.expect("result")
+
+    async def unpack(self, job: Job, archive: AsyncIterable[bytes], into: Path, bytes_max: int) -> None:
+        """Unpack a tar archive, which may be compressed, into a new or empty directory, and flush it.
+
+        Raises:
+            UsageError: The archive is invalid, unsafe or too large. The caller removes what was unpacked.
+        """
+        what = "cannot import the archive"
+        with disk_errors(what):
+            await trio.to_thread.run_sync(self._workers.give, job, into)
+        request = {"task": "unpack", "into": str(into), "bytes_max": bytes_max}
+        async with self._workers.start(job, Task(what, request, writable=(into,))) as worker:
+            with trio.move_on_after(UPLOAD_IDLE_S) as idle:
+                async for chunk in archive:
+                    if chunk and not await worker.write(chunk):
+                        break
+                    idle.deadline = trio.current_time() + UPLOAD_IDLE_S
+            if idle.cancelled_caught:
+                raise DeadlineError(what, why=f"no progress for {UPLOAD_IDLE_S:g} s")
+            await worker.end_input()
+            await worker.expect("result")
+
+    @asynccontextmanager
+    async def pack(self, job: Job, folder: Path) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Stream a directory as a tar archive. After a failure, the stream raises in place of its end."""
+        task = Task("cannot export the volume", {"task": "pack", "folder": str(folder)}, readable=(folder,))
+        async with self._workers.start(job, task) as worker, aclosing(worker.output()) as stream:
+            yield stream
+
+    def dump(self, repository: Repository, snapshot: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Stream a snapshot as a tar archive. See `dump_snapshot`."""
+        return dump_snapshot(self._programs, repository, snapshot)
+
+    async def prune(self, job: Job, repository: Repository, keep: Collection[str]) -> None:
+        """Delete all other snapshots and their data. No other job may use the repository meanwhile."""
+        _check_ids(*keep)
+        if not repository.exists:
+            return
+        request, restic = {"task": "prune", "keep": list(keep)}, await self._programs("restic")
+        task = Task("cannot delete old snapshots", request, repository=repository, restic=restic)
+        async with self._workers.start(job, task) as worker:
+            await worker.expect("result")
+
+    def _prepare(self, job: Job, source: Source) -> dict[str, Any]:
+        """Ready a source's state for the worker, and describe the source to it. Blocks."""
+        source.folder.lstat()
+        make_passage(source.state)
+        is_known = changes.read_record(source) is not None
+        changes.remove_record(source.state)  # the mirror is about to differ from the recorded snapshot
+        self._workers.give(job, source.state / "work")
+        paths = {"folder": str(source.folder), "state": str(source.state / "work")}
+        return {"name": source.name, "pause": source.pause, "parent": source.parent, "known": is_known, **paths}
+
+
+@asynccontextmanager
+async def dump_snapshot(
+    programs: Callable[[str], Awaitable[Program]], repository: Repository, snapshot: str
+) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Stream a snapshot as a tar archive with relative names, also on a node without a sandbox.
+
+    Hard links become separate files. After a failure, the stream raises in place of its end.
+    """
+    _check_ids(snapshot)
+    restic = await _restic_for(programs, dumping.WHAT, repository, snapshot)
+    async with dumping.dump(restic, repository, snapshot) if restic else aclosing(dumping.empty_archive()) as stream:
+        yield stream
+
+
+async def _restic_for(
+    programs: Callable[[str], Awaitable[Program]], what: str, repository: Repository, snapshot: str
+) -> Program | None:
+    """Return the program that reads this snapshot, or None for the empty snapshot."""
+    if snapshot == EMPTY:
+        return None
+    if not repository.exists:
+        raise MissingError(what, why="the app's snapshot repository does not exist")
+    return await programs("restic")
+
+
+def _unchanged(sources: Sequence[Source]) -> dict[str, Saved]:
+    """Return the sources that need no snapshot. If one needs a pause, the others could change before it."""
+    records = {source.name: changes.unchanged_record(source) for source in sources}
+    needs_pause = any(source.pause and records[source.name] is None for source in sources)
+    return {
+        source.name: Saved(record.snapshot, record.size_bytes)
+        for source in sources
+        if (record := records[source.name]) and not (source.pause and needs_pause)
+    }
+
+
+def _check_ids(*snapshots: str) -> None:
+    for snapshot in snapshots:
+        if not re.fullmatch("[0-9a-f]{64}", snapshot):
+            raise UsageError(f"invalid snapshot id {snapshot[:80]!r}", why="expected 64 hexadecimal digits")

@@ -1,0 +1,4 @@
+"""The program that touches a volume's files. It runs in the sandbox as the app's user.
+
+These modules are copied into each job's directory, so they import only the standard library and each other.
+"""

@@ -20,6 +20,7 @@ HOME/
   builds/ venvs/     apps' build results, download caches and Python environments
   packages/          runtimes and tools from conda-forge
   run/daemon.sock    the API socket for the local owner (0600, peer credentials)
+  run/services.sock  where the supervisor processes of apps ask for the services in `uses` (0600)
   sql/               the SQL socket for the local owner, under the name that PostgreSQL clients expect
   ports.json         the ports in use, kept across restarts
   lost+found/        quarantined state, which is never deleted
@@ -134,6 +135,10 @@ class Home:
     @property
     def socket(self) -> Path:
         return self.root / "run" / "daemon.sock"
+
+    @property
+    def services_socket(self) -> Path:
+        return self.root / "run" / "services.sock"
 
     @property
     def sql(self) -> Path:

@@ -87,6 +87,7 @@ from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
 from scheduler.service import Scheduler, holders_first
 from scheduler.services.connector import ServiceConnector
+from scheduler.services.shim_server import ShimServer
 from scheduler.services.tunnels import ServiceTunnels
 from storage.objects.versions import Versions
 
@@ -161,6 +162,7 @@ class AppServices:
         self._runs_apps = True
         await self._start_ingress(nursery)
         await nursery.start(self._routes.run)
+        tasks.start("services", self._shim_server.run)
         nursery.start_soon(self._own.run)
         nursery.start_soon(self._remote_apps.run)
         nursery.start_soon(self._leader.run)
@@ -287,7 +289,16 @@ class AppServices:
         database, s3 = split_address(addresses["sql"])[1], split_address(addresses["s3"])[1]
         limits = mesh.config.limits
         return Runner(
-            RunnerConfig(self._me, name, zone, database, for_replicas(limits), s3, limits.http_answer_s),
+            RunnerConfig(
+                self._me,
+                name,
+                zone,
+                database,
+                for_replicas(limits),
+                s3,
+                limits.http_answer_s,
+                mesh.home.services_socket,
+            ),
             ledger=mesh.ledger,
             bundles=self._exchange,
             runtime=ProcessRuntime(sandbox, groups=groups) if probed else RefusingRuntime(),
@@ -320,6 +331,7 @@ class AppServices:
         tunnels = ServiceTunnels(self._me, mesh.peers, self._runner.local_port, detour, self._has_services)
         tunnels.register(mesh.server)
         self._connector = ServiceConnector(self._ingress, tunnels, mesh.rng)
+        self._shim_server = ShimServer(mesh.home.services_socket, self._connector, mesh.events.add)
         register_link_report(mesh.server, mesh.peers)
         self._ingress.set_wake(self._sleep.wake_for_request)
         self._routes = RouteWatcher(

@@ -59,6 +59,7 @@ class ReplicaContext:
     rng: random.Random
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
     s3_port: int = 0
+    services_socket: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +146,8 @@ async def make_launch(
     entitled: float,
 ) -> Launch:
     """The launch of this replica's own command. Its secrets are written here, and removed by the run at its end."""
+    if plan.uses and (why := around.sandbox.why_no_services):
+        raise FailedError("this node cannot run an app with `uses`", why=why, hint="run `freecloud doctor` on it")
     owner = around.sandbox.owner_of(plan.replica_id)
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
     private_tmp = around.sandbox.private_tmp()
@@ -177,6 +180,8 @@ async def make_launch(
         renewal_limit_s=EXCLUSIVE_LIMIT_S if plan.exclusive else RENEWAL_LIMIT_S,
         entitled=entitled,
         stop=plan.stop,
+        uses=plan.uses,
+        services_socket=around.services_socket,
         database=around.database if any(name.startswith(DATABASE) for name in plan.secrets) else 0,
         local_ports=(around.s3_port,) if any(name.startswith(BUCKET_KEY) for name in plan.secrets) else (),
     )

@@ -58,6 +58,7 @@ class RunnerConfig:
     allowance: NodeAppLimits = field(default_factory=NodeAppLimits)
     s3_port: int = 0
     drain_s: float = DRAIN_S  # the time for a replica's open requests to finish
+    services_socket: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +136,7 @@ class Runner:
             node={"FREECLOUD_NODE": config.node_name, "FREECLOUD_ZONE": config.zone},
             database=config.database,
             s3_port=config.s3_port,
+            services_socket=config.services_socket,
             allowance=config.allowance,
             rng=rng,
         )

@@ -76,6 +76,9 @@ MSG_FASTOPEN = 0x20000000
 FLAGS_AT = {"sendto": 3, "sendmsg": 2, "sendmmsg": 3}
 """Which argument holds the flags."""
 
+FILTER_OPTIONS = (26, 27, 44, 50)
+"""SO_ATTACH_FILTER, SO_DETACH_FILTER, SO_LOCK_FILTER and SO_ATTACH_BPF. Only the shim may change a socket's filter."""
+
 SYSV_SHM = ("shmget", "shmat", "shmctl")
 
 MACHINES: dict[str, tuple[int, dict[str, int]]] = {
@@ -88,7 +91,7 @@ MACHINES: dict[str, tuple[int, dict[str, int]]] = {
             "kexec_load": 246, "perf_event_open": 298, "setns": 308, "process_vm_readv": 310,
             "process_vm_writev": 311, "finit_module": 313, "bpf": 321, "userfaultfd": 323, "open_by_handle_at": 304,
             "acct": 163, "pivot_root": 155, "chroot": 161, "quotactl": 179, "bind": 49, "shmget": 29, "shmat": 30,
-            "shmctl": 31,
+            "shmctl": 31, "setsockopt": 54,
         },
     ),
     "aarch64": (
@@ -100,7 +103,7 @@ MACHINES: dict[str, tuple[int, dict[str, int]]] = {
             "kexec_load": 104, "perf_event_open": 241, "setns": 268, "process_vm_readv": 270,
             "process_vm_writev": 271, "finit_module": 273, "bpf": 280, "userfaultfd": 282, "open_by_handle_at": 265,
             "acct": 89, "pivot_root": 41, "chroot": 51, "quotactl": 60, "bind": 200, "shmget": 194, "shmat": 196,
-            "shmctl": 195,
+            "shmctl": 195, "setsockopt": 208,
         },
     ),
 }  # fmt: skip
@@ -391,7 +394,7 @@ def filter_program(
     steps = [(load, 0, 0, 4), (equal, 1, 0, architecture), (give, 0, 0, kill), (load, 0, 0, 0)]
     if machine == "x86_64":
         steps += [(at_least, 0, 1, 0x40000000), (give, 0, 0, deny)]  # the x32 table has numbers of its own
-    conditional = {"ioctl", "socket", "connect", "bind", "clone", "seccomp", *FLAGS_AT}
+    conditional = {"ioctl", "socket", "connect", "bind", "clone", "seccomp", "setsockopt", *FLAGS_AT}
     conditional.update(() if no_sysv_shm else SYSV_SHM)
     for name, number in {**numbers, **SAME_EVERYWHERE}.items():
         if name not in conditional:
@@ -405,6 +408,12 @@ def filter_program(
     for name, argument in FLAGS_AT.items() if supervised else ():
         steps += [(equal, 0, 4, numbers[name]), (load, 0, 0, 16 + 8 * argument)]
         steps += [(any_bit, 0, 1, MSG_FASTOPEN), (give, 0, 0, deny), (load, 0, 0, 0)]
+    if brokered:
+        count = len(FILTER_OPTIONS)
+        steps += [(equal, 0, count + 5, numbers["setsockopt"]), (load, 0, 0, 24)]
+        steps += [(equal, 0, count + 1, _socket.SOL_SOCKET), (load, 0, 0, 32)]
+        steps += [(equal, count - place, 0, option) for place, option in enumerate(FILTER_OPTIONS)]
+        steps += [(give, 0, 0, allow), (give, 0, 0, deny)]
     families = {AF_UNIX: deny if no_unix else allow}
     families |= dict.fromkeys((AF_INET, AF_INET6, AF_NETLINK), tell if brokered else allow)
     steps += [(equal, 0, 2 + 2 * len(families), numbers["socket"]), (load, 0, 0, 16)]

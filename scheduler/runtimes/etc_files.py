@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from scheduler.runtimes.procfs import read_file
 from scheduler.runtimes.runtime import Launch
+from scheduler.runtimes.socket_rules import service_address
 
 USER = "app"
 
@@ -41,7 +43,7 @@ def write_own_files(launch: Launch, uid: int, gid: int) -> dict[str, str]:
     contents = {
         "passwd": os.fsencode(f"{USER}:x:{uid}:{gid}::{home}:/bin/sh\n") + read_file("/etc/passwd"),
         "group": f"{USER}:x:{gid}:\n".encode() + read_file("/etc/group"),
-        "hosts": hosts_file(read_file("/etc/hosts"), host_name(launch.replica_id)),
+        "hosts": hosts_file(read_file("/etc/hosts"), host_name(launch.replica_id), [host for host, _ in launch.uses]),
     }
     for name, content in contents.items():
         (launch.run_folder / name).write_bytes(content)
@@ -57,14 +59,17 @@ def host_name(replica_id: str) -> str:
     return f"{replica_id[: HOST_NAME_CHARACTERS_MAX - len(number) - 1].rstrip('.-')}.{number}"
 
 
-def hosts_file(of_host: bytes, hostname: str) -> bytes:
+def hosts_file(of_host: bytes, hostname: str, services: Sequence[str] = ()) -> bytes:
     """Return the host's file with the sandbox's host name added, and with `localhost` meaning only 127.0.0.1.
 
-    A server told to listen on `localhost` may otherwise choose ::1, which health checks and requests do not use.
+    A server told to listen on `localhost` may otherwise choose ::1, which health checks and requests do not use. The
+    names of `services` get their addresses, and no others.
     """
-    lines = [f"127.0.0.1 localhost {hostname}".encode()]
+    lines = [b"127.0.0.1 localhost" + (b"" if hostname in services else f" {hostname}".encode())]
+    lines += [f"{service_address(number)} {name}".encode() for number, name in enumerate(services, 1)]
+    taken = {name.encode() for name in ("localhost", *services)}
     for line in of_host.splitlines():
-        words = [word for word in line.partition(b"#")[0].split() if word.lower() != b"localhost"]
+        words = [word for word in line.partition(b"#")[0].split() if word.lower() not in taken]
         if len(words) > 1:
             lines.append(b" ".join(words))
     return b"\n".join([*lines, b""])

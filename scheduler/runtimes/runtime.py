@@ -102,6 +102,8 @@ class Launch:
     memory_advice: str = MEMORY_ADVICE  # what the user can do if the run is killed for lack of memory
     stdio: Stdio | None = None
     stop: Stop = field(default_factory=Stop)
+    uses: tuple[tuple[str, str], ...] = ()  # host names of the services that it may connect to, each with its app
+    services_socket: Path | None = None  # where the daemon answers for those
 
 
 @dataclass(frozen=True, slots=True)

@@ -89,6 +89,7 @@ class Sandbox:
         own_mounts: Whether the uid or landlock level can create a mount namespace.
         users: Assigns the apps' uids where the derived ones are not mapped.
         shared_user: Whether apps under bubblewrap keep the uid of a root daemon, because no other uid is available.
+        copies_sockets: Whether the shim may copy an app's descriptors (pidfd_getfd).
     """
 
     rung: SandboxLevel
@@ -104,6 +105,7 @@ class Sandbox:
     own_mounts: bool = False
     users: UserTable | None = None
     shared_user: bool = False
+    copies_sockets: bool = False
 
     @property
     def name(self) -> str:
@@ -111,6 +113,15 @@ class Sandbox:
         if self.brokered or self.rung is SandboxLevel.NONE:
             return self.rung.value
         return f"{self.rung.value}, {OPEN_NETWORK}"
+
+    @property
+    def why_no_services(self) -> str:
+        """Why an app with `uses` cannot run here; empty if it can."""
+        if not self.brokered:
+            return "it has no sandbox that filters the network"
+        if not (self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts):
+            return "it cannot create a mount namespace for the app's /etc/hosts"
+        return "" if self.supervised or self.copies_sockets else "it may not use pidfd_getfd on apps (CAP_SYS_PTRACE)"
 
     def sockets(self, launch: Launch) -> dict[str, Any] | None:
         """What the shim needs to know to make this app's sockets; None: the app makes them itself."""
@@ -126,6 +137,8 @@ class Sandbox:
             "supervised": self.supervised,
             "unix_sockets": self.rung is SandboxLevel.BUBBLEWRAP,
             "connect": numbers["connect"],
+            "uses": launch.uses,
+            "services_socket": str(launch.services_socket or ""),
         }
 
     def owner_of(self, replica_id: str) -> int | None:

@@ -25,7 +25,16 @@ import select
 
 from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes.procfs import read_file
-from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, AF_UNIX, AF_UNSPEC, host_of, is_near, port_of
+from scheduler.runtimes.socket_rules import (
+    AF_INET,
+    AF_INET6,
+    AF_UNIX,
+    AF_UNSPEC,
+    host_of,
+    is_near,
+    port_of,
+    service_number,
+)
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
@@ -38,6 +47,8 @@ ADDRESS_BYTES_MAX, UNIX_ADDRESS_BYTES_MAX = 28, 110
 PENDING_MAX = 256
 
 EAGAIN, EINVAL, EAFNOSUPPORT, ECONNREFUSED, EALREADY, EINPROGRESS = 11, 22, 97, 111, 114, 115
+
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class ConnectBroker:
@@ -67,19 +78,18 @@ class ConnectBroker:
         self._answer = answer
         self._watch = watch
         self._unwatch = unwatch
-        self._libc = ctypes.CDLL(None, use_errno=True)
         self._pending: dict[int, tuple[int, _socket.socket]] = {}
 
     def connect(self, listener: int, request: int, thread: int, fd: int, place: int, length: int) -> None:
         """Do one request; it is answered now, or when the connection stands or has failed."""
-        made = self._copy(listener, request, thread, fd)
+        made = copy_socket(listener, request, thread, fd)
         try:
             if made.family == AF_UNIX and self._unix_sockets:
                 address = _read_memory(thread, place, min(length, UNIX_ADDRESS_BYTES_MAX))
                 error = self._connect_unix(listener, request, thread, made, address)
             else:
                 address = _read_memory(thread, place, min(length, ADDRESS_BYTES_MAX))
-                error = self._refusal(made.family, address) or self._begin(made, address)
+                error = self._refusal(made.family, address) or connect_without_waiting(made, address)
         except OSError as failure:
             error = failure.errno or EINVAL
         if error in (EINPROGRESS, EALREADY) and os.get_blocking(made.fileno()):
@@ -98,18 +108,6 @@ class ConnectBroker:
             self._unwatch(number)
             self._pending.pop(number)[1].close()
 
-    def _copy(self, listener: int, request: int, thread: int, fd: int) -> _socket.socket:
-        words = read_file(f"/proc/{thread}/status").split()
-        process = process_descriptor(int(words[words.index(b"Tgid:") + 1]))
-        try:
-            fcntl.ioctl(listener, IS_VALID, request.to_bytes(8, "little"))  # else the number may be a stranger's by now
-            copied = self._libc.syscall(PIDFD_GETFD, process, fd, 0)
-        finally:
-            os.close(process)
-        if copied < 0:
-            raise OSError(ctypes.get_errno(), "descriptor")
-        return _socket.socket(fileno=copied)
-
     def _connect_unix(self, listener: int, request: int, thread: int, made: _socket.socket, address: bytes) -> int:
         """Connect to a path inside the app's root, and return the errno."""
         path = address[2:].partition(b"\0")[0]
@@ -121,13 +119,13 @@ class ConnectBroker:
         try:
             fcntl.ioctl(listener, IS_VALID, request.to_bytes(8, "little"))  # the pid may have been reused
             how = (ctypes.c_uint64 * 3)(os.O_PATH | os.O_CLOEXEC, 0, RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS)
-            target = self._libc.syscall(OPENAT2, root, path, how, ctypes.c_size_t(ctypes.sizeof(how)))
+            target = _libc.syscall(OPENAT2, root, path, how, ctypes.c_size_t(ctypes.sizeof(how)))
         finally:
             os.close(root)
         if target < 0:
             return ctypes.get_errno()
         try:
-            return self._begin(made, address[:2] + f"/proc/self/fd/{target}".encode())
+            return connect_without_waiting(made, address[:2] + f"/proc/self/fd/{target}".encode())
         finally:
             os.close(target)
 
@@ -137,20 +135,11 @@ class ConnectBroker:
             return EAFNOSUPPORT
         if int.from_bytes(address[:2], "little") == AF_UNSPEC:
             return 0  # takes a connection apart
+        if service_number(address) is not None:
+            return ECONNREFUSED
         port, ours = port_of(address), _is_ours(address)
         allowed = port in (self._port, 53) or (ours and port in self._local_ports)
         return 0 if allowed or not (ours or is_near(address)) else ECONNREFUSED
-
-    def _begin(self, made: _socket.socket, address: bytes) -> int:
-        """Its errno. The app's descriptor is the same file: whether it waits is ours for that moment alone."""
-        number = made.fileno()
-        blocking = os.get_blocking(number)
-        os.set_blocking(number, False)
-        try:
-            failed = self._libc.connect(number, address, len(address)) < 0
-            return ctypes.get_errno() if failed else 0
-        finally:
-            os.set_blocking(number, blocking)
 
     def _finish(self, number: int) -> None:
         request, made = self._pending.pop(number)
@@ -161,6 +150,36 @@ class ConnectBroker:
             self._answer(request, error)
         except OSError:
             return  # who asked is dead, or was interrupted
+
+
+def copy_socket(listener: int, request: int, thread: int, fd: int) -> _socket.socket:
+    """Return a second descriptor for a socket of the thread that waits for the answer to `request`."""
+    words = read_file(f"/proc/{thread}/status").split()
+    process = process_descriptor(int(words[words.index(b"Tgid:") + 1]))
+    try:
+        fcntl.ioctl(listener, IS_VALID, request.to_bytes(8, "little"))  # else the number may be a stranger's by now
+        copied = _libc.syscall(PIDFD_GETFD, process, fd, 0)
+    finally:
+        os.close(process)
+    if copied < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    try:
+        return _socket.socket(fileno=copied)
+    except OSError:
+        os.close(copied)
+        raise
+
+
+def connect_without_waiting(made: _socket.socket, address: bytes) -> int:
+    """Begin to connect, and return the errno. The app shares the blocking mode, so it is restored at once."""
+    number = made.fileno()
+    blocking = os.get_blocking(number)
+    os.set_blocking(number, False)
+    try:
+        failed = _libc.connect(number, address, len(address)) < 0
+        return ctypes.get_errno() if failed else 0
+    finally:
+        os.set_blocking(number, blocking)
 
 
 def _read_memory(thread: int, place: int, length: int) -> bytes:

@@ -159,6 +159,8 @@ class Shim:
                 unix_sockets=wanted.get("unix_sockets", False),
                 local_ports=wanted.get("local_ports", ()),
                 note=self.log.note,
+                uses=wanted.get("uses", ()),
+                services_socket=wanted.get("services_socket", ""),
             )
         return int(theirs.detach())
 

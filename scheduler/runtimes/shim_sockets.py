@@ -10,6 +10,7 @@ any user, in any container and at every sandbox level. The app cannot race the c
 `connect()` is intercepted too, and fails immediately for a blocked local or metadata address. Otherwise the app would
 wait minutes for a reply that the filter drops. Security does not depend on this check, because the app could change the
 address in its memory. Where Landlock limits the app's ports, `bind()` is intercepted only to log a wrong port.
+A `connect()` to the address of a service goes to `shim_services.py`.
 
 Imported by the shim: small C modules only.
 
@@ -34,17 +35,20 @@ from scheduler.runtimes.socket_rules import (
     SOCK_NONBLOCK,
     SOCK_STREAM,
     WRONG_PORT,
+    handshake_filter,
     is_near,
     may_exist,
     packet_filter,
     port_of,
+    service_number,
 )
 
 TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from scheduler.runtimes.shim_connects import ConnectBroker
+    from scheduler.runtimes.shim_services import ServiceDialer
 
 RECEIVE, SEND, ADD_FD = 0xC0502100, 0xC0182101, 0x40182103
 GO_ON, AND_ANSWER = 1, 2
@@ -75,6 +79,8 @@ class SocketBroker:
         local_ports: Further TCP ports of this machine that the app may connect to.
         note: Writes a line to the app's log.
         unix_sockets: Whether a supervised app may connect to the unix sockets under its own root directory.
+        uses: The host names of the services that the app may connect to, each with its app.
+        services_socket: The path at which the daemon answers for those.
     """
 
     def __init__(
@@ -91,6 +97,8 @@ class SocketBroker:
         local_ports: Iterable[int] = (),
         note: Callable[[str], None] | None = None,
         unix_sockets: bool = False,
+        uses: Sequence[Sequence[str]] = (),
+        services_socket: str = "",
     ) -> None:
         self._channel = channel
         self._owner = owner
@@ -120,14 +128,31 @@ class SocketBroker:
                 unwatch=unwatch,
                 unix_sockets=unix_sockets,
             )
+        self._services = self._make_dialer(uses, services_socket) if uses else None
         watch(channel.fileno(), self._take_listener)
 
+    def _make_dialer(self, uses: Sequence[Sequence[str]], path: str) -> ServiceDialer:
+        from scheduler.runtimes.shim_services import ServiceDialer  # it needs `ctypes`, too
+
+        return ServiceDialer(
+            uses,
+            path,
+            answer=self._answer_connect,
+            admit=self._admit,
+            watch=self._watch,
+            unwatch=self._unwatch,
+            note=self._note or (lambda text: None),
+        )
+
     def wait_s(self) -> float | None:
-        """Seconds until requests may be answered again; None when they are."""
-        return self._flow.wait_s() if self._paused else None
+        """Return the seconds until `check_time` has work, or None."""
+        waits = (self._flow.wait_s() if self._paused else None, self._services.wait_s() if self._services else None)
+        return min((wait_s for wait_s in waits if wait_s is not None), default=None)
 
     def check_time(self) -> None:
-        """Go on answering if the pause is over."""
+        """End a pause that is over, and the connections to services that take too long."""
+        if self._services:
+            self._services.check_time()
         if self._paused and not self._flow.wait_s():
             self._paused = False
             self._watch(self._listener, self._serve)
@@ -137,6 +162,8 @@ class SocketBroker:
         self._close_channel()
         if self._connects:
             self._connects.close()
+        if self._services:
+            self._services.close()
         if self._listener >= 0:
             if not self._paused:
                 self._unwatch(self._listener)
@@ -178,11 +205,8 @@ class SocketBroker:
         number = words[2] & 0xFFFFFFFF
         arguments = (words[4], words[5], words[6])
         try:
-            if number == self._connect_number and self._connects:
-                fd, place, length = arguments
-                self._connects.connect(self._listener, request, pid, fd & 0xFFFFFFFF, place, length & 0xFFFFFFFF)
-            elif number == self._connect_number:
-                self._answer(request, error=ECONNREFUSED if self._is_refused(pid, *arguments) else 0)
+            if number == self._connect_number:
+                self._connect(request, pid, arguments[0] & 0xFFFFFFFF, arguments[1], arguments[2] & 0xFFFFFFFF)
             elif number == self._bind_number:
                 self._note_wrong_port(pid, *arguments)
                 self._answer(request)
@@ -195,6 +219,17 @@ class SocketBroker:
         if self._flow.wait_s() and self._listener >= 0:
             self._paused = True
             self._unwatch(self._listener)
+
+    def _connect(self, request: int, pid: int, fd: int, place: int, length: int) -> None:
+        address = _internet_address(pid, place, length) if self._services or not self._connects else b""
+        is_service = service_number(address) is not None
+        if is_service and self._services:
+            self._services.connect(self._listener, request, pid, fd, address)
+        elif self._connects:
+            self._connects.connect(self._listener, request, pid, fd, place, length)
+        else:
+            is_closed = is_near(address) and port_of(address) not in (self._port, *self._local_ports)
+            self._answer(request, error=ECONNREFUSED if is_service or is_closed else 0)
 
     def _close_if_nobody_is_left(self) -> None:
         poll = select.poll()
@@ -223,10 +258,14 @@ class SocketBroker:
             made.close()
 
     def _lock(self, made: _socket.socket, kind: int) -> None:
-        place, length = self._filters[kind].buffer_info()
-        program = (length // 8).to_bytes(8, "little") + place.to_bytes(8, "little")
-        made.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
-        made.setsockopt(_socket.SOL_SOCKET, SO_LOCK_FILTER, 1)
+        _attach(made, self._filters[kind])
+        if not (self._services and kind == SOCK_STREAM):  # `_admit` changes these; seccomp keeps the app from it
+            made.setsockopt(_socket.SOL_SOCKET, SO_LOCK_FILTER, 1)
+
+    def _admit(self, sock: _socket.socket, port: int) -> None:
+        """Let a TCP socket receive only from this loopback port; with 0, give it the usual filter again."""
+        if not self._connects:
+            _attach(sock, array("B", handshake_filter(port)) if port else self._filters[SOCK_STREAM])
 
     def _hand_over(self, request: int, fd: int, flags: int) -> None:
         if self._answers_at_once:
@@ -256,10 +295,6 @@ class SocketBroker:
         except OSError:
             return  # who asked is dead, or was interrupted
 
-    def _is_refused(self, pid: int, _fd: int, place: int, length: int) -> bool:
-        address = _internet_address(pid, place, length)
-        return is_near(address) and port_of(address) not in (self._port, *self._local_ports)
-
     def _note_wrong_port(self, pid: int, fd: int, place: int, length: int) -> None:
         """Explain in the log why a `bind` is about to fail with EACCES."""
         port = port_of(_internet_address(pid, place, length))
@@ -268,6 +303,11 @@ class SocketBroker:
         if self._note and self._port and _is_tcp(pid, fd & 0xFFFFFFFF):
             self._wrong_ports.add(port)
             self._note(f"{WRONG_PORT}{port}, but must listen on $PORT")
+
+
+def _attach(sock: _socket.socket, steps: array[int]) -> None:
+    place, length = steps.buffer_info()
+    sock.setsockopt(_socket.SOL_SOCKET, SO_ATTACH_FILTER, _words64(length // 8, place))
 
 
 def _internet_address(pid: int, place: int, length: int) -> bytes:

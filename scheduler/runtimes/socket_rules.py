@@ -1,7 +1,9 @@
 """The socket types that an app may create, and the BPF filter for their incoming packets. No I/O.
 
 Outgoing packets are not filtered. Instead, the filter drops replies from forbidden sources, and a TCP connection whose
-SYN-ACK is dropped is never established. The app cannot remove the filter (SO_LOCK_FILTER).
+SYN-ACK is dropped is never established. The app cannot remove the filter: it is locked (SO_LOCK_FILTER), and
+seccomp denies the socket options that change it. The TCP sockets of an app with `uses` have only the latter protection,
+because the shim gives them `handshake_filter` while it connects them to a service.
 
 A packet is *near* if it arrived on a loopback device (so from any address of this machine), or from a link-local or
 cloud metadata address such as 169.254.169.254. This needs no list of local addresses, which could become stale.
@@ -37,6 +39,9 @@ a stack of its own (SCTP, MPTCP, SMC) has ways to connect that the filter does n
 
 RESOLVER = 53
 
+SERVICE_NETWORK = bytes((198, 19, 255))
+"""The Nth name in an app's `uses` has the address 198.19.255.N, from a range that RFC 2544 reserves for benchmarks."""
+
 WRONG_PORT = "the app tried to listen on port "
 """Starts the log note about a `bind` that the sandbox refuses; the port follows."""
 
@@ -71,10 +76,42 @@ def packet_filter(kind: int, port: int, database: int = 0, local_ports: tuple[in
     """
     reachable = sorted({database, *local_ports} - {0})
     steps = _stream(port, reachable) if kind & SOCK_KIND == SOCK_STREAM else _datagram()
+    return _program([*steps, *_from_near(), "accept", (GIVE, 0, 0, 0xFFFFFFFF)])
+
+
+def handshake_filter(port: int) -> bytes:
+    """Return a TCP filter that accepts only replies from this port of 127.0.0.1.
+
+    It drops every SYN, so that no accepted socket can inherit it.
+    """
+    return _program([
+        (LOAD_HALF, 0, 0, DEVICE_TYPE), (EQUAL, 0, "drop", LOOPBACK_DEVICE),
+        (LOAD_BYTE, 0, 0, NETWORK_HEADER), (AND, 0, 0, 0xF0), (EQUAL, 0, "drop", 0x40),
+        (LOAD_WORD, 0, 0, NETWORK_HEADER + 12), (EQUAL, 0, "drop", 0x7F000001),
+        (LOAD_HALF, 0, 0, 0), (EQUAL, 0, "drop", port),
+        (LOAD_BYTE, 0, 0, 13), (AND, 0, 0, SYN_ACK), (EQUAL, "drop", 0, SYN),
+        (GIVE, 0, 0, 0xFFFFFFFF), "drop", (GIVE, 0, 0, 0),
+    ])  # fmt: skip
+
+
+def _program(lines: list[Step | str]) -> bytes:
     return b"".join(
         code.to_bytes(2, "little") + bytes((yes, no)) + operand.to_bytes(4, "little")
-        for code, yes, no, operand in assemble([*steps, *_from_near(), "accept", (GIVE, 0, 0, 0xFFFFFFFF)])
+        for code, yes, no, operand in assemble(lines)
     )
+
+
+def service_address(number: int) -> str:
+    """Return the address of the name at this place in `uses`, counted from 1."""
+    return ".".join(map(str, (*SERVICE_NETWORK, number)))
+
+
+def service_number(address: bytes) -> int | None:
+    """Return N if this sockaddr is 198.19.255.N, also as an IPv4-mapped IPv6 address."""
+    family = int.from_bytes(address[:2], "little")
+    is_mapped = family == AF_INET6 and address[8:20] == bytes(10) + b"\xff\xff"
+    host = address[4:8] if family == AF_INET else address[20:24] if is_mapped else b""
+    return host[3] if len(host) == 4 and host[:3] == SERVICE_NETWORK else None
 
 
 def is_near(address: bytes) -> bool:

@@ -15,6 +15,7 @@ from scheduler.runtimes.socket_rules import (
     DEVICE_TYPE,
     LOOPBACK_DEVICE,
     NETWORK_HEADER,
+    handshake_filter,
     is_near,
     may_exist,
     packet_filter,
@@ -34,9 +35,11 @@ NEAR = (
 FAR = ("198.51.100.7", "169.253.9.9", "169.255.0.1", "10.0.0.1", "fd00::2", "fec0::1", "fd00:ec2::255", "2001:db8::1")
 
 
-def passes(kind: int, network: bytes, transport: bytes, device: int, database: int = DATABASE) -> bool:
+def passes(
+    kind: int, network: bytes, transport: bytes, device: int, database: int = DATABASE, program: bytes = b""
+) -> bool:
     """Run the filter as the kernel does, with jumps forward alone."""
-    steps = list(struct.iter_unpack("=HBBI", packet_filter(kind, PORT, database, LOCAL_PORTS)))
+    steps = list(struct.iter_unpack("=HBBI", program or packet_filter(kind, PORT, database, LOCAL_PORTS)))
     register, place = 0, 0
     while True:
         code, yes, no, operand = steps[place]
@@ -165,3 +168,13 @@ def _socket_address(host: str, port: int) -> bytes:
     if address.version == 4:
         return struct.pack("=H", AF_INET) + struct.pack("!H", port) + address.packed + bytes(8)
     return struct.pack("=H", AF_INET6) + struct.pack("!HI", port, 0) + address.packed + bytes(4)
+
+
+def test_the_filter_for_a_handshake_admits_one_loopback_port_and_no_new_connection() -> None:
+    def admitted(source: str = "127.0.0.1", flags: int = SYN_ACK, port: int = 21_000, device: int = LOOPBACK_DEVICE):
+        segment = struct.pack("!HHIIBBHHH", port, 40_000, 0, 0, 0x50, flags, 0, 0, 0)
+        return passes(STREAM, network_header(source), segment, device, program=handshake_filter(21_000))
+
+    assert all(admitted(flags=flags) for flags in (SYN_ACK, ACK, RST))
+    assert not any([admitted(flags=SYN), admitted(port=21_001), admitted(device=ETHERNET)])
+    assert not any([admitted("127.0.0.2"), admitted("::1")])

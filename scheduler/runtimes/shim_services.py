@@ -1,0 +1,266 @@
+"""Connects an app's sockets to the services in its `uses`, from its shim (supervisor process).
+
+The app calls `connect()` with an address that its /etc/hosts gave it. The shim holds that call, copies the socket, and
+asks the daemon over a unix socket, which no app can reach. Each request has a connection of its own:
+
+    1 find APP PORT     the answer is `direct PORT`, `relay`, or `refused TEXT`
+    1 carry APP PORT    comes with a TCP socket, which the daemon joins to a replica; there is no answer
+
+For `direct`, the app's socket is connected to that loopback port, and no other process handles its traffic. For
+`relay`, it is connected to a listener of the shim, and the accepted end goes to the daemon. The socket itself is never
+replaced, so its options and epoll registrations stay. docs/design/services.md has the reasons.
+
+Imported by the shim: small C modules only.
+"""
+
+from __future__ import annotations
+
+import _socket
+import os
+import select
+import time
+from array import array
+
+from scheduler.runtimes.shim_connects import connect_without_waiting, copy_socket
+from scheduler.runtimes.socket_rules import AF_INET, AF_INET6, SOCK_STREAM, host_of, port_of, service_number
+
+TYPE_CHECKING = False  # what `typing` calls it, without importing `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+FIND_S = 1.0
+"""The wait for the daemon's answer, during which the app's thread is blocked. After it, the connection is relayed."""
+
+HANDSHAKE_S = 3.5
+"""The wait for a listener whose queue is full. TCP tries again after 1 s and 3 s."""
+
+DIALS_MAX = 128
+ANSWER_BYTES_MAX = 1024
+NOTE_AGAIN_S, NOTES_MAX = 60.0, 16
+
+EAGAIN, EINVAL, EAFNOSUPPORT, ETIMEDOUT, ECONNREFUSED, EINPROGRESS = 11, 22, 97, 110, 111, 115
+
+
+class _Dial:
+    """One `connect()` call that waits for its answer."""
+
+    def __init__(self, request: int, sock: _socket.socket, host: str, app: str, port: int) -> None:
+        self.request = request
+        self.sock = sock
+        self.inode = os.fstat(sock.fileno()).st_ino
+        self.name = f"{host}:{port}"
+        self.wanted = f"{app} {port}"
+        self.channel: _socket.socket | None = None  # while the daemon is being asked
+        self.source: tuple[str, int] | None = None  # while the shim's listener expects it
+        self.is_admitted = False  # it has the handshake's filter
+        self.deadline = time.monotonic() + FIND_S
+
+
+class ServiceDialer:
+    """Performs the `connect()` calls of one app that name a service address.
+
+    Args:
+        uses: Host names and their apps, in the order of their addresses.
+        daemon: The path of the daemon's socket.
+        answer: Returns a result to the kernel; takes the request id, and an errno or 0.
+        admit: Lets a socket receive only from this loopback port, or gives it its usual filter again if that is 0.
+    """
+
+    def __init__(
+        self,
+        uses: Sequence[Sequence[str]],
+        daemon: str,
+        *,
+        answer: Callable[[int, int], None],
+        admit: Callable[[_socket.socket, int], None],
+        watch: Callable[..., None],
+        unwatch: Callable[[int], None],
+        note: Callable[[str], None],
+    ) -> None:
+        self._uses = uses
+        self._daemon = daemon
+        self._answer = answer
+        self._admit = admit
+        self._watch = watch
+        self._unwatch = unwatch
+        self._note = note
+        self._dials: dict[int, _Dial] = {}  # by the socket's inode
+        self._listener: _socket.socket | None = None
+        self._noted: dict[str, float] = {}
+
+    def connect(self, listener: int, request: int, thread: int, fd: int, address: bytes) -> None:
+        """Begin one call. It is answered when the connection is established or has failed."""
+        number = service_number(address) or 0
+        if not 1 <= number <= len(self._uses):
+            self._explain(host_of(address), "this address belongs to no name in `uses`")
+            self._answer(request, ECONNREFUSED)
+            return
+        host, app = self._uses[number - 1]
+        try:
+            sock = copy_socket(listener, request, thread, fd)
+        except OSError as error:
+            self._explain(host, f"the sandbox cannot access the app's socket: {error.strerror}")
+            self._answer(request, error.errno or EINVAL)
+            return
+        dial = _Dial(request, sock, host, app, port_of(address))
+        if (earlier := self._dials.get(dial.inode)) is not None:  # a signal restarted the call
+            self._answer(earlier.request, EINPROGRESS)
+            earlier.request = request
+            sock.close()
+        elif (result := self._result_at_once(sock)) is not None:
+            sock.close()
+            self._answer(request, result)
+        else:
+            self._dials[dial.inode] = dial
+            self._step(self._ask, dial)
+
+    def wait_s(self) -> float | None:
+        """Return the seconds until `check_time` has work, or None."""
+        return min(dial.deadline for dial in self._dials.values()) - time.monotonic() if self._dials else None
+
+    def check_time(self) -> None:
+        now = time.monotonic()
+        for dial in [dial for dial in self._dials.values() if dial.deadline <= now]:
+            self._step(self._relay if dial.channel else self._give_up, dial)
+
+    def close(self) -> None:
+        for dial in list(self._dials.values()):
+            self._finish(dial, ECONNREFUSED)
+        if self._listener is not None:
+            self._unwatch(self._listener.fileno())
+            self._listener.close()
+            self._listener = None
+
+    def _result_at_once(self, sock: _socket.socket) -> int | None:
+        if sock.family not in (AF_INET, AF_INET6):
+            return EAFNOSUPPORT
+        if sock.type != SOCK_STREAM:
+            return ECONNREFUSED
+        try:
+            sock.getpeername()
+        except OSError:
+            return EAGAIN if len(self._dials) >= DIALS_MAX else None
+        return connect_without_waiting(sock, _loopback(sock, 0))  # the kernel's answer to a repeated call
+
+    def _step(self, step: Callable[[_Dial], None], dial: _Dial) -> None:
+        if self._dials.get(dial.inode) is not dial:
+            return
+        try:
+            step(dial)
+        except OSError as error:
+            self._explain(dial.name, error.strerror or str(error))
+            self._finish(dial, ECONNREFUSED)
+
+    def _call_daemon(self, message: str, *ancillary: tuple[int, int, bytes]) -> _socket.socket:
+        channel = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
+        try:
+            channel.setblocking(False)
+            channel.connect(self._daemon)
+            channel.sendmsg([message.encode()], ancillary)
+        except OSError as error:
+            channel.close()
+            raise OSError(error.errno, f"this node's daemon is not answering ({error.strerror})") from None
+        return channel
+
+    def _ask(self, dial: _Dial) -> None:
+        dial.channel = self._call_daemon(f"1 find {dial.wanted}")
+        self._watch(dial.channel.fileno(), lambda: self._step(self._hear, dial))
+
+    def _hear(self, dial: _Dial) -> None:
+        assert dial.channel is not None
+        try:
+            answer = dial.channel.recv(ANSWER_BYTES_MAX)
+        except BlockingIOError:
+            return  # the event was for an earlier descriptor with this number
+        word, _, rest = answer.decode(errors="replace").partition(" ")
+        if word == "direct":
+            self._begin(dial, int(rest))
+            self._watch(dial.sock.fileno(), lambda: self._step(self._check_direct, dial), select.POLLOUT)
+            self._check_direct(dial)
+        elif word == "relay":
+            self._relay(dial)
+        else:
+            raise OSError(ECONNREFUSED, rest or "this node's daemon closed the connection")
+
+    def _begin(self, dial: _Dial, port: int) -> None:
+        self._close_channel(dial)
+        dial.deadline, dial.is_admitted = time.monotonic() + HANDSHAKE_S, True
+        self._admit(dial.sock, port)
+        if (error := connect_without_waiting(dial.sock, _loopback(dial.sock, port))) not in (0, EINPROGRESS):
+            raise OSError(error, os.strerror(error))
+
+    def _check_direct(self, dial: _Dial) -> None:
+        poll = select.poll()
+        poll.register(dial.sock, select.POLLOUT)
+        if poll.poll(0):
+            self._finish(dial, dial.sock.getsockopt(_socket.SOL_SOCKET, _socket.SO_ERROR))
+
+    def _relay(self, dial: _Dial) -> None:
+        if self._listener is None:
+            listener = _socket.socket(AF_INET, SOCK_STREAM)
+            listener.setblocking(False)
+            listener.bind(("127.0.0.1", 0))
+            listener.listen(DIALS_MAX)
+            self._listener = listener
+            self._watch(listener.fileno(), self._accept)
+        self._begin(dial, self._listener.getsockname()[1])
+        host, port = dial.sock.getsockname()[:2]
+        dial.source = (host.removeprefix("::ffff:"), port)
+        self._accept()
+
+    def _accept(self) -> None:
+        """Give the daemon a connection that a dial has made. Any other is closed unread."""
+        assert self._listener is not None
+        try:
+            accepted = _socket.socket(fileno=self._listener._accept()[0])  # type: ignore[attr-defined]
+        except OSError:
+            return
+        try:
+            source = accepted.getpeername()  # fails for a dead connection, whose address a dial may have by now
+        except OSError:
+            source = ()
+        for dial in [dial for dial in self._dials.values() if dial.source == source]:
+            self._step(lambda each: self._hand_over(each, accepted), dial)
+        accepted.close()
+
+    def _hand_over(self, dial: _Dial, accepted: _socket.socket) -> None:
+        rights = (_socket.SOL_SOCKET, _socket.SCM_RIGHTS, array("i", [accepted.fileno()]).tobytes())
+        self._call_daemon(f"1 carry {dial.wanted}", rights).close()
+        self._finish(dial, 0)
+
+    def _give_up(self, dial: _Dial) -> None:
+        dial.sock.shutdown(_socket.SHUT_RDWR)  # ends the handshake
+        self._explain(dial.name, f"it did not accept the connection within {HANDSHAKE_S:g} s")
+        self._finish(dial, ETIMEDOUT)
+
+    def _finish(self, dial: _Dial, result: int) -> None:
+        del self._dials[dial.inode]
+        self._close_channel(dial)
+        self._unwatch(dial.sock.fileno())
+        try:
+            if dial.is_admitted:
+                self._admit(dial.sock, 0)
+        except OSError as error:
+            result = result or error.errno or EINVAL
+        dial.sock.close()
+        self._answer(dial.request, result)
+
+    def _close_channel(self, dial: _Dial) -> None:
+        if dial.channel is not None:
+            self._unwatch(dial.channel.fileno())
+            dial.channel.close()
+            dial.channel = None
+
+    def _explain(self, name: str, why: str) -> None:
+        """Write the reason for a refusal to the app's log, but not for each attempt of a client that retries."""
+        text, now = f"cannot connect to {name}: {why}", time.monotonic()
+        self._noted = {known: at for known, at in self._noted.items() if at > now - NOTE_AGAIN_S}
+        if text not in self._noted and len(self._noted) < NOTES_MAX:
+            self._noted[text] = now
+            self._note(text)
+
+
+def _loopback(sock: _socket.socket, port: int) -> bytes:
+    """Return the sockaddr of a port of 127.0.0.1, in the socket's family."""
+    head, host = sock.family.to_bytes(2, "little") + port.to_bytes(2, "big"), bytes((127, 0, 0, 1))
+    return head + host + bytes(8) if sock.family == AF_INET else head + bytes(14) + b"\xff\xff" + host + bytes(4)

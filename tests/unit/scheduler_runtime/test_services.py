@@ -1,0 +1,241 @@
+"""What a sandboxed app reaches through `uses`: real sandboxes, shims and the daemon's socket, with given routes."""
+
+import errno
+import os
+import random
+import shutil
+import socket
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+import pytest
+import trio
+
+from scheduler.ingress.context import IngressConfig
+from scheduler.ingress.ingress import Ingress
+from scheduler.ingress.local import LocalReplicas
+from scheduler.ingress.routes import AppRoute, Endpoint, RouteTable, Scaling, Target
+from scheduler.ingress.upstreams import MeshUpstreams
+from scheduler.runtimes.etc_files import hosts_file
+from scheduler.runtimes.logs import read_tail
+from scheduler.runtimes.process import ProcessRuntime
+from scheduler.runtimes.sandbox import SandboxLevel
+from scheduler.runtimes.sandbox_probe import LADDER
+from scheduler.services.connector import ServiceConnector
+from scheduler.services.shim_server import ShimServer
+from scheduler.services.tunnels import ServiceTunnels
+from tests.unit.scheduler_runtime.launching import hear, launch_python, soon
+from tests.unit.scheduler_runtime.rungs import GROUPS, give, rung
+from tests.unit.scheduler_runtime.targets import require_own_network
+
+USES = (("cache", "redis"), ("counted", "scaled"), ("down", "stopped"), ("nothing", "missing"), ("stale", "stale"))
+
+HELPERS = """
+import ctypes, errno, select, subprocess
+def talk(sock):
+    with sock:
+        sock.settimeout(20)
+        sock.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n")
+        return sock.makefile().read().split()[-1]
+def ask(host, port, family=socket.AF_INET):
+    try:
+        sock = socket.socket(family)
+        sock.connect((host, port))
+        return talk(sock)
+    except OSError as error:
+        return errno.errorcode[error.errno]
+"""
+
+BOTH_MODES = pytest.mark.parametrize("supervised", [False, True], ids=["filtered", "supervised"])
+
+
+@asynccontextmanager
+async def services(home):
+    """Serve `redis` and `secret` directly, and `scaled` through the daemon. Give the replicas' ports."""
+
+    def answering(name):
+        async def serve(stream):
+            with suppress(trio.BrokenResourceError):
+                await stream.receive_some()
+                await stream.send_all(f"HTTP/1.0 200 OK\r\n\r\n{name}".encode())
+
+        return serve
+
+    async with trio.open_nursery() as nursery:
+        ports, endpoints = {}, {"stopped": Endpoint(AppRoute("stopped", (), (), 0), (6379,))}
+        for app in ("redis", "secret", "scaled", "stale"):
+            listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+            await nursery.start(trio.serve_listeners, answering(app), listeners)
+            ports[app] = listeners[0].socket.getsockname()[1]
+            route = AppRoute(app, (Target(app, app, 1, "me"),), (), 0, scaling=Scaling(1, 1))
+            endpoints[app] = Endpoint(route, (6379,), is_service=True, is_metered=app == "scaled")
+        del ports["stale"]
+        upstreams = MeshUpstreams("me", None, LocalReplicas(lambda replica, index: None))
+        ingress = Ingress(IngressConfig(), upstreams, random.Random())
+        ingress.set_routes(RouteTable(endpoints=endpoints))
+        tunnels = ServiceTunnels("me", None, lambda replica, index: ports.get(replica), lambda _: None, lambda _: True)
+        connector = ServiceConnector(ingress, tunnels, random.Random())
+        nursery.start_soon(ShimServer(home / "run" / "services.sock", connector, lambda kind, text: None).run)
+        yield ports
+        nursery.cancel_scope.cancel()
+
+
+async def sandbox_for(which, supervised, home):
+    require_own_network()
+    sandbox = await rung(which, home)
+    if sandbox.why_no_services or (supervised and not sandbox.scoped):
+        pytest.skip(sandbox.why_no_services or "no Landlock in this kernel that bounds ports and scopes")
+    return replace(sandbox, supervised=True, own_network=False) if supervised else sandbox
+
+
+async def run_app(sandbox, home, code, uses=USES, **changes):
+    """Return what the app tells, and the notes in its log."""
+    launch = launch_python(home / "apps" / "web-1", HELPERS + code, spoken=True, **changes)
+    launch = replace(give(sandbox, launch, "web-1"), uses=uses, services_socket=home / "run" / "services.sock")
+    async with hear(launch) as caller:
+        run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())
+        try:
+            told = await caller.hear()
+        finally:
+            await run.stop(5)
+            lines, _ = read_tail(launch.log, 100, 64 * 1024)
+            print(*(line.text for line in lines), sep="\n")
+    return told, [line.text for line in lines if line.text.startswith("cannot connect")]
+
+
+@pytest.mark.soak_except("bubblewrap")
+@BOTH_MODES
+@pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
+async def test_an_app_reaches_the_services_that_it_names_and_no_other(which, supervised, home):
+    sandbox = await sandbox_for(which, supervised, home)
+    code = """
+def registered_first(host):
+    sock, poll = socket.socket(), select.epoll()
+    sock.setblocking(False)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    poll.register(sock, select.EPOLLIN | select.EPOLLET)
+    assert sock.connect_ex((host, 6379)) in (0, errno.EINPROGRESS)
+    assert sock.connect_ex((host, 6379)) in (0, errno.EISCONN)
+    sock.send(b"?")
+    assert poll.poll(20) and sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    return sock.getpeername()[1] == ports["redis"], sock.recv(100).split()[-1].decode()
+def removes_filter(option):
+    try:
+        socket.socket().setsockopt(socket.SOL_SOCKET, option, 0)
+    except PermissionError:
+        return False
+    return True
+def reaches_daemon():
+    try:
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET).connect(daemon)
+    except OSError:
+        return False
+    return True
+def reuses(port):
+    sock = socket.create_connection(("cache", 6379))
+    ctypes.CDLL(None).connect(sock.fileno(), ctypes.create_string_buffer(16), 16)  # disconnects
+    sock.setblocking(False)
+    try:
+        sock.sendto(b"?", socket.MSG_FASTOPEN, ("127.0.0.1", port))  # the shim does not see this call
+    except BlockingIOError:
+        return bool(select.select([], [sock], [], 0.2)[1])
+    except PermissionError:
+        return False
+tell(
+    direct=[ask("cache", 6379), ask("::ffff:198.19.255.1", 6379, socket.AF_INET6), *registered_first("cache")],
+    relayed=[ask("counted", 6379), ask("::ffff:198.19.255.2", 6379, socket.AF_INET6), *registered_first("counted")],
+    refused=sorted({ask(*where) for where in [
+        ("cache", 80), ("cache", 80), ("down", 6379), ("nothing", 6379), ("198.19.255.6", 6379),
+        ("127.0.0.1", ports["redis"]), ("127.0.0.1", ports["secret"]),
+    ]}),
+    stale=ask("stale", 6379) in ("ECONNRESET", "EPIPE"),
+    escapes=any([*map(removes_filter, (26, 27, 44, 50)), reaches_daemon(), reuses(ports["redis"])]),
+)
+"""
+    async with services(home) as ports:
+        told, notes = await run_app(sandbox, home, f"ports, daemon = {ports}, '{home}/run/services.sock'\n{code}")
+    assert told == {
+        "direct": ["redis", "redis", True, "redis"],
+        "relayed": ["scaled", "scaled", False, "scaled"],
+        "refused": ["ECONNREFUSED"],
+        "stale": True,
+        "escapes": False,
+    }
+    assert [note.partition(";")[0] for note in notes] == [
+        "cannot connect to cache:80: app redis has no port 80",
+        "cannot connect to down:6379: stopped has no healthy replica",
+        "cannot connect to nothing:6379: app missing not found",
+        "cannot connect to 198.19.255.6: this address belongs to no name in `uses`",
+    ]
+    assert "its port is 6379" in notes[0]
+
+
+@pytest.mark.soak_except("bubblewrap")
+@BOTH_MODES
+@pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
+async def test_an_app_without_uses_reaches_no_service(which, supervised, home):
+    sandbox = await sandbox_for(which, supervised, home)
+    async with services(home) as ports:
+        code = f"""
+asked = [ask("198.19.255.1", 6379), ask("127.0.0.1", {ports["redis"]})]
+tell(asked=asked, named="198.19" in open("/etc/hosts").read())
+"""
+        told, _ = await run_app(sandbox, home, code, uses=())
+    assert told == {"asked": ["ECONNREFUSED"] * 2, "named": False}
+
+
+@pytest.mark.soak
+@BOTH_MODES
+@pytest.mark.parametrize("which", LADDER, ids=lambda which: which.value)
+async def test_curl_asyncio_node_and_many_threads_connect(which, supervised, home):
+    if not (shutil.which("curl", path="/usr/bin") and shutil.which("node", path="/usr/bin")):
+        pytest.skip("needs curl and node")
+    sandbox = await sandbox_for(which, supervised, home)
+    code = """
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+async def with_asyncio(host):
+    reader, writer = await asyncio.open_connection(host, 6379)
+    writer.write(b"?")
+    return (await reader.read()).split()[-1].decode()
+def answers(host):
+    url = f"http://{host}:6379/"
+    script = f"require('http').get('{url}', answer => answer.pipe(process.stdout))"
+    programs = [subprocess.check_output(words, text=True) for words in (["curl", "-sS", url], ["node", "-e", script])]
+    many = ThreadPoolExecutor(20).map(ask, [host] * 200, [6379] * 200)
+    return sorted({*programs, asyncio.run(with_asyncio(host)), *many})
+tell(direct=answers("cache"), relayed=answers("counted"))
+"""
+    async with services(home):
+        told, _ = await run_app(sandbox, home, code)
+    assert told == {"direct": ["redis"], "relayed": ["scaled"]}
+
+
+async def test_a_daemon_that_is_gone_refuses_and_one_that_is_slow_gets_the_connection_later(home):
+    sandbox = await sandbox_for(SandboxLevel.BUBBLEWRAP, False, home)
+    code = "tell(result=socket.socket().connect_ex(('cache', 6379)))"
+    told, notes = await run_app(sandbox, home, code)
+    assert told == {"result": errno.ECONNREFUSED}
+    assert "daemon is not answering" in notes[0]
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as silent:
+        silent.bind(str(home / "run" / "services.sock"))
+        silent.listen()
+        told, _ = await run_app(sandbox, home, code)
+        assert told == {"result": 0}
+        requests = []
+        for _ in range(2):
+            with silent.accept()[0] as channel:
+                request, descriptors, _, _ = socket.recv_fds(channel, 100, 1)
+            requests.append((request, len([os.close(fd) for fd in descriptors])))
+    assert requests == [(b"1 find redis 6379", 0), (b"1 carry redis 6379", 1)]
+
+
+def test_a_name_in_uses_has_only_its_own_address():
+    hosts = hosts_file(b"10.0.0.5 Cache\n10.0.0.6 db db.example\n", "web-1", ["cache", "db", "web-1"])
+    assert hosts.decode().splitlines() == [
+        "127.0.0.1 localhost",
+        "198.19.255.1 cache",
+        "198.19.255.2 db",
+        "198.19.255.3 web-1",
+        "10.0.0.6 db.example",
+    ]

@@ -23,7 +23,18 @@ RECORD_BYTES = 10240
 @asynccontextmanager
 async def dump(restic: Program, repository: Repository, snapshot: str) -> AsyncIterator[AsyncIterator[bytes]]:
     """Run `restic dump` during the block. The stream raises a FreecloudError in place of its end if restic fails."""
-    command = [str(restic.path), *OPTIONS, "--no-lock", "--no-cache", "dump", "--archive", "tar", snapshot, "/"]
+    command = [
+        str(restic.path),
+        *OPTIONS,
+        "--quiet",
+        "--no-lock",
+        "--no-cache",
+        "dump",
+        "--archive",
+        "tar",
+        snapshot,
+        "/",
+    ]
     try:
         process = await trio.lowlevel.open_process(
             command,

@@ -144,7 +144,6 @@ class _Unpacker:
         if member.type == b"V":  # GNU tar's label
             return
         parts = _parts(member.name, "its name")
-        self._count_entry()
         self._make_directories(parts[:-1])
         path = self._into.joinpath(*parts)
         if member.isdir() or member.type == b"D":
@@ -153,6 +152,7 @@ class _Unpacker:
                 self._make_directories(parts)
             self._directories[parts] = (member.mode, member.mtime) if parts else None
             return
+        self._count_entry()
         if parts in self._directories:
             raise _refusal("an earlier entry made it a directory")
         if member.islnk():
@@ -194,8 +194,7 @@ class _Unpacker:
                     kind = "a symbolic link" if path.is_symlink() else "not a directory"
                     raise _refusal(f"{quoted('/'.join(above))} is {kind}") from None
                 self._directories[above] = None
-                if above != parts:
-                    self._count_entry()
+                self._count_entry()
 
     def _link(self, member: tarfile.TarInfo, parts: tuple[str, ...]) -> None:
         what = f"its hard link target {quoted(member.linkname)}"

@@ -95,9 +95,11 @@ class Mirror:
     def _writable(self, path: str) -> str:
         """Prepare to create or remove a copy, and return its full path."""
         parent = path.rpartition("/")[0]
-        if parent and parent not in self._touched:
+        if parent:
             self._touched.add(parent)
-            os.chmod(f"{self.path}/{parent}", 0o700)
+            if self._copies[parent].mode & 0o700 != 0o700:
+                os.chmod(f"{self.path}/{parent}", 0o700)
+                self._copies[parent] = self._copies[parent]._replace(mode=stat.S_IFDIR | 0o700)
         self.is_modified = True
         return f"{self.path}/{path}"
 
@@ -121,8 +123,6 @@ class Mirror:
             self._touched.add(path)
             if copy is None:
                 os.mkdir(self._writable(path), 0o700)
-            elif copy.mode & 0o700 != 0o700:
-                os.chmod(target, 0o700)
         elif entry.is_file and entry.links > 1 and entry.identity in leaders:
             leader = leaders[entry.identity]
             if copy is None or copy.identity != self._copies[leader].identity:

@@ -14,7 +14,7 @@ from scheduler.volumes.tools.worker.protocol import DISK, FAILED, WorkerError
 EMPTY = "0" * 64
 """The id of the snapshot of a volume without files, which restic refuses to store. No repository holds it."""
 
-OPTIONS = ("--insecure-no-password", "--json", "--quiet")
+OPTIONS = ("--insecure-no-password", "--json")
 ERRORS_MAX = 1000
 CAUSE_CHARACTERS_MAX = 500
 
@@ -84,7 +84,8 @@ class Restic:
     ) -> Outcome:
         """Run a command. It takes a lock only if restic insists, because the node orders the jobs of an app."""
         lock = () if arguments[0] in ("forget", "prune") else ("--no-lock",)
-        command = [self._path, *OPTIONS, *lock, *arguments]
+        quiet = () if arguments[0] == "diff" else ("--quiet",)  # a quiet diff lists no files
+        command = [self._path, *OPTIONS, *lock, *quiet, *arguments]
         with tempfile.TemporaryFile() as output:
             with subprocess.Popen(
                 command, cwd=cwd, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.PIPE

@@ -73,14 +73,17 @@ def _mark_changed(restic: Restic, base: str, snapshot: str, into: str, files: di
     if outcome.status or outcome.last or outcome.failed:
         return False
     changed = {each["path"][1:] for each in messages if each.get("message_type") == "change"}
+    counts = [each["changed_files"] for each in messages if each.get("message_type") == "statistics"]
+    if not counts or counts[0] > len(changed):
+        return False
     for path in files:
-        if _as_in_json(path) in changed or _as_in_json(path) != path:
+        if path in changed or not _is_utf8(path):  # restic's JSON cannot hold other names
             os.utime(f"{into}/{path}", follow_symlinks=False)
     return True
 
 
-def _as_in_json(path: str) -> str:
-    return os.fsencode(path).decode(errors="replace")
+def _is_utf8(path: str) -> bool:
+    return os.fsencode(path).decode(errors="replace") == path
 
 
 def _remove_directories(into: str, items: list[str]) -> None:

@@ -67,8 +67,13 @@ class ReplicaPressure:
 
 @RECORD.message(
     "gossip.record",
-    version=4,
-    upgrades={1: lambda fields: [*fields, []], 2: lambda fields: [*fields, ""], 3: lambda fields: [*fields, [], []]},
+    version=5,
+    upgrades={
+        1: lambda fields: [*fields, []],
+        2: lambda fields: [*fields, ""],
+        3: lambda fields: [*fields, [], []],
+        4: lambda fields: [*fields, ""],
+    },
 )
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
@@ -95,6 +100,7 @@ class NodeRecord:
     api_url: str = ""  # the origin at which browsers reach its API; empty: unknown
     pressures: tuple[ReplicaPressure, ...] = ()  # only the replicas under pressure, the highest first
     conditions: tuple[str, ...] = ()  # problems that only this node can observe, for alerts
+    why_no_services: str = ""  # why it cannot run apps with `uses`; empty: it can
 
 
 @dataclass(frozen=True, slots=True)

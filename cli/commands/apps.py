@@ -6,7 +6,7 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from cli import output
-from cli.commands import app_exec, app_packages, app_ports, app_removal, app_settings, autoscaling
+from cli.commands import app_exec, app_packages, app_ports, app_removal, app_settings, app_uses, autoscaling
 from cli.commands.app_urls import usable_urls
 from cli.commands.deploy_progress import follow_rollout
 from cli.options import about, client_of, verb, verbs
@@ -115,6 +115,8 @@ def _replicas(app: AppSummary) -> str:
 
 
 def _url(options: argparse.Namespace, app: AppSummary) -> str:
+    if address := app.get("service"):
+        return f"{address} (private)"
     if urls := usable_urls(options, app["urls"]):
         return urls[0]
     return f"{app['urls'][0]} (only on the node)" if app["urls"] else "-"
@@ -140,6 +142,7 @@ def show_app(options: argparse.Namespace) -> int:
             "replicas": _replicas(app),
             **autoscaling.fields(app),
             "url": _url(options, app),
+            **app_uses.fields(app),
         }
     )
     rows = [

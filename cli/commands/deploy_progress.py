@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.commands.app_ports import print_published
 from cli.commands.app_urls import loopback_warning, usable_urls
+from cli.commands.app_uses import how_to_reach
 from daemon.client import Client
 from mesh.errors import FailedError
 
@@ -89,7 +90,9 @@ def _report(final: DeployLine, streamed: Sequence[str], urls: Sequence[str]) -> 
         output.line(f"  {url}")
     if published := final.get("published"):
         print_published(final["app"], published)
-    if not final["urls"]:
+    if address := final.get("service"):
+        output.note(how_to_reach(final["app"], address))
+    elif not final["urls"]:
         output.note(f"it has no URL; see its output with `freecloud apps logs {final['app']}`")
     elif any(url.endswith(f"/apps/{final['app']}/") for url in urls):
         is_first = urls[0].endswith(f"/apps/{final['app']}/")

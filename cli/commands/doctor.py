@@ -278,6 +278,8 @@ def _sandbox(node: ThisNode) -> Iterator[Finding]:
             yield _finding(
                 True, f"note: apps have {problem['reason']}" + (f"; {problem['cure']}" if problem["cure"] else "")
             )
+        elif problem["part"] == "services":
+            yield _finding(True, f"note: this node runs no apps with `uses`: {problem['reason']}; {problem['cure']}")
         elif level == "none":
             yield _finding(False, text, problem["cure"])
         else:

@@ -11,6 +11,7 @@ from typing import Literal
 from consensus.ledger.records import Member, MemberStatus, ReleaseState
 from daemon.api.apps.domains import domain_urls
 from daemon.api.apps.run_views import cron_documents, latest_runs
+from daemon.api.apps.uses import port_of, used_services, users_of, uses_warnings
 from daemon.api.cluster.link_views import link_document
 from daemon.api.cluster.upgrade import reported_level
 from daemon.api.providers.sites import site_documents
@@ -116,6 +117,7 @@ def app_summary(services: Services, name: str) -> AppSummary:
     placed = _placed(services, name)
     manifest = decode_manifest(state.releases[name, app.current].manifest)
     is_stopped = state.runs.is_stopped(name)
+    debts += () if is_stopped else uses_warnings(services, manifest)
     summary: AppSummary = {
         "name": name,
         "state": app.state.value,
@@ -134,6 +136,8 @@ def app_summary(services: Services, name: str) -> AppSummary:
     }
     if is_stopped:
         summary["replicas_at_start"] = app.replicas
+    if manifest.kind is AppKind.SERVICE:
+        summary["service"] = f"{name}:{manifest.network.port}"
     return summary
 
 
@@ -155,7 +159,10 @@ def app_document(services: Services, name: str) -> App:
     manifest = decode_manifest(current.manifest)
     document: App = {
         **summary,  # type: ignore[typeddict-item]  # `autoscaler` needs the leader, so the route adds it
-        "kind": "worker" if manifest.kind is AppKind.WORKER else "web",
+        "kind": manifest.kind.value,
+        "port": port_of(manifest),
+        "uses": used_services(services, manifest),
+        "used_by": users_of(services.ledger.state, name),
         "placed": _placed(services, name),
         "releases": releases,
         "current_since": when(app.changed_ms),
@@ -203,9 +210,9 @@ def bundle_holders(services: Services, bundle: str) -> list[str]:
 
 
 def app_urls(services: Services, name: str) -> list[str]:
-    """Return the app's URLs at the gateways and on this node. A worker has none."""
+    """Return the app's URLs at the gateways and on this node. Only a web app has any."""
     state = services.ledger.state
-    if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is AppKind.WORKER:
+    if decode_manifest(state.releases[name, state.apps[name].current].manifest).kind is not AppKind.WEB:
         return []
     address = services.addresses["ingress"]
     port = address.rpartition(":")[2]

@@ -30,7 +30,7 @@ from mesh.names import NodeId
 from scheduler.builds.programs import path_fingerprint, visible_programs
 from scheduler.bundles.bundles import BundleStore
 from scheduler.bundles.retention import needed_bundles
-from scheduler.manifest.manifest import APPS_LEVEL
+from scheduler.manifest.manifest import APPS_LEVEL, SERVICES_LEVEL
 from scheduler.runtimes.capacity import node_capacity, node_quota
 from scheduler.runtimes.sandbox import SandboxLevel
 
@@ -74,6 +74,7 @@ class OwnRecord:
         reports: Callable[[], tuple[ReplicaReport, ...]],
         note: Callable[[str, str], None],
         replicas: Callable[[], Sequence[Replica]] = tuple,
+        why_no_services: str = "",
     ) -> None:
         self._config = config
         self._node_id = node_id
@@ -86,6 +87,7 @@ class OwnRecord:
         self._reports = reports
         self._note = note
         self._replicas = replicas
+        self._why_no_services = why_no_services
         self._gauge: PressureGauge | None = None
         self._pressures: tuple[ReplicaPressure, ...] = ()
         self._conditions: tuple[str, ...] = ()
@@ -176,6 +178,7 @@ class OwnRecord:
             api_url=api_origin(self._config, self._addresses) if level >= API_URL_LEVEL else "",
             pressures=self._pressures,
             conditions=self._conditions if level >= PRESSURE_LEVEL else (),
+            why_no_services=self._why_no_services if level >= SERVICES_LEVEL else "",
         )
         # Use the five-minute average, because the replicas that are placed by it run for hours.
         load_percent = self._cpu.load_percent(quota)

@@ -59,6 +59,7 @@ class AppSummary(TypedDict):
     replicas: int  # Desired number of replicas; 0 while the app is stopped
     stopped: NotRequired[bool]  # Whether `apps stop` has stopped it; absent on an older node
     replicas_at_start: NotRequired[int]  # Number of replicas that `apps start` brings back; absent unless it is stopped
+    service: NotRequired[str]  # NAME:PORT at which apps that use it connect; absent unless it is a private service
     healthy: int  # Number of healthy replicas
     asleep: int  # Number of replicas on nodes that are asleep; a request wakes them
     idle: NotRequired[bool]  # Whether it has scaled to zero; a request starts it. Absent on an older node
@@ -227,10 +228,22 @@ class PublishedPort(TypedDict):
     detail: str  # Why it is not open; otherwise empty
 
 
+class UsedService(TypedDict):
+    """One name in an app's `uses`."""
+
+    host: str  # Host name that the app connects to
+    app: str  # The app that it leads to
+    port: int | None  # That app's port; null if it does not exist or is a worker
+    problem: str  # Why connections are refused, such as "is stopped"; otherwise empty
+
+
 class App(AppSummary):
     """One app with its replicas and releases."""
 
-    kind: Literal["web", "worker"]  # Kind of the current release; a worker has no URL
+    kind: Literal["web", "worker", "service"]  # Kind of the current release; only a web app has URLs
+    port: NotRequired[int | None]  # Port at which other apps reach it; null for a worker, absent on an older node
+    uses: NotRequired[list[UsedService]]  # The services that its current release names; absent on an older node
+    used_by: NotRequired[list[str]]  # The apps that name it in `uses`; absent on an older node
     placed: list[Replica]  # Its replicas, including those that are starting or stopping
     releases: list[Release]  # The current release and those available for rollback
     current_since: str  # Time of the deploy or rollback that made the current release current (ISO 8601, UTC)
@@ -310,6 +323,7 @@ class DeployLine(TypedDict):
     log: list[str]  # Last log lines of a release that did not become healthy
     log_at: list[str]  # Time of each line in `log` (ISO 8601, UTC)
     output: list[str]  # New output of the build or the release command
+    service: NotRequired[str]  # NAME:PORT of a private service once it is healthy; absent for other apps
     changes: NotRequired[list[SettingChange]]  # Settings that change; only in the line that announces the release
     published: NotRequired[list[PublishedPort]]  # The app's published ports once it is healthy; absent if it has none
 

@@ -407,7 +407,7 @@ class AppServices:
         return Recorder(collector, mesh.home.metrics, mesh.server, mesh.events.add)
 
     def _make_own_record(self) -> None:
-        mesh = self._mesh
+        mesh, sandbox = self._mesh, self._confinement.probed.sandbox
         self._own = OwnRecord(
             mesh.config,
             self._me,
@@ -419,6 +419,7 @@ class AppServices:
             bundles=self._bundles,
             reports=self._runner.reports,
             replicas=self._runner.replicas,
+            why_no_services=sandbox.why_no_services if sandbox else "",
             note=mesh.events.add,
         )
         mesh.refusals.ask_limits(lambda: {"limit.record": self._own.too_large})

@@ -181,6 +181,11 @@ def interpreter(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     return None
 
 
+def services(room: NodeAllocation, wish: PlacementRequest) -> str | None:
+    why = room.record.why_no_services if wish.manifest.network.uses else ""
+    return f"cannot run apps with `uses`, because {why}" if why else None
+
+
 def cpu(room: NodeAllocation, wish: PlacementRequest) -> str | None:
     """On an untrusted node, or one with less than a core, a replica may share the CPU of the one that it replaces.
 
@@ -244,6 +249,7 @@ FILTERS: tuple[Filter, ...] = (
     constraints,
     untrusted_limits,
     interpreter,
+    services,
     memory,
     cpu,
     disk,

@@ -14,7 +14,7 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import AppKind, Resources, Spread
 from scheduler.planning.filters import NodeAllocation, PlacementRequest, empty_room, refusal
 from scheduler.planning.model import ClusterView
-from scheduler.planning.scores import score
+from scheduler.planning.scores import score, used_here
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +143,8 @@ def _why(room: NodeAllocation, wish: PlacementRequest, zones: Counter[str], able
         text += f"; zone {room.member.zone} had {_replicas(zones[zone_of(room)])} of {wish.app}"
     elif wish.manifest.spread is not Spread.NONE:
         text += f"; it had {_replicas(room.of_app.get(wish.app, 0))} of {wish.app}"
+    if used := used_here(room, wish):
+        text += f"; it runs {', '.join(used)}"
     return text
 
 

@@ -38,8 +38,18 @@ def has_bundle(room: NodeAllocation, wish: PlacementRequest) -> float:
     return 1.0 if wish.bundle[:SHORT_NAME_LENGTH] in room.record.bundles else 0.0
 
 
+def near_services(room: NodeAllocation, wish: PlacementRequest) -> float:
+    return _share(len(used_here(room, wish)), len({app for _, app in wish.manifest.network.uses} - {wish.app}))
+
+
+def used_here(room: NodeAllocation, wish: PlacementRequest) -> list[str]:
+    """Return the other apps in `uses` that have a replica on this node."""
+    return sorted({app for _, app in wish.manifest.network.uses if app != wish.app and room.apps[app] > 0})
+
+
 SCORES: tuple[tuple[float, Score], ...] = (
     (3.0, free_memory),  # what kills when it runs out
+    (3.0, near_services),  # a local connection is direct, and a remote one passes through two daemons
     (2.0, free_cpu),
     (1.0, few_replicas),
     (0.5, idle),  # coarse and late, hence light

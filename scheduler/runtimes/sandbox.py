@@ -115,11 +115,16 @@ class Sandbox:
         return f"{self.rung.value}, {OPEN_NETWORK}"
 
     @property
+    def has_own_hosts(self) -> bool:
+        """Whether each app gets an /etc/hosts of its own."""
+        return self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts
+
+    @property
     def why_no_services(self) -> str:
         """Why an app with `uses` cannot run here; empty if it can."""
         if not self.brokered:
             return "it has no sandbox that filters the network"
-        if not (self.rung is SandboxLevel.BUBBLEWRAP or self.own_mounts):
+        if not self.has_own_hosts:
             return "it cannot create a mount namespace for the app's /etc/hosts"
         return "" if self.supervised or self.copies_sockets else "it may not use pidfd_getfd on apps (CAP_SYS_PTRACE)"
 

@@ -8,7 +8,6 @@ with network filtering if that works too.
 from __future__ import annotations
 
 import ctypes
-import errno
 import itertools
 import json
 import os
@@ -28,19 +27,19 @@ import trio
 
 from mesh.dataclass import dataclass
 from mesh.errors import FailedError
+from mesh.loop.linux_calls import process_descriptor
 from scheduler.ports import free_port
 from scheduler.runtimes import confine, user_ids
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.logs import read_tail
 from scheduler.runtimes.process import ProcessRuntime
-from scheduler.runtimes.procfs import boottime
+from scheduler.runtimes.procfs import boottime, read_file
 from scheduler.runtimes.runtime import Launch, ResourceLimits
 from scheduler.runtimes.sandbox import SHM, Interpreter, Sandbox, SandboxLevel, sandbox_without_rung
 
 PROBE_S_MAX = 15.0
 
 CAP_SYS_PTRACE = 19
-YAMA_SCOPE = Path("/proc/sys/kernel/yama/ptrace_scope")
 
 LADDER = (SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK)
 
@@ -156,7 +155,8 @@ async def probe_rung(
         closed = _open_the_way(folder) if rung is SandboxLevel.UID else []
         why_not = await _try(sandbox, folder, groups)
         if why_not is None:
-            return replace(sandbox, copies_sockets=_may_copy_sockets(sandbox)), "" if brokered else network_error
+            copies = may_copy_descriptors(of_other_user=sandbox.has_own_users)
+            return replace(sandbox, copies_sockets=copies), "" if brokered else network_error
         why = why_not
         if not own and why.startswith("bwrap:") and "namespace" in why:
             break  # every other attempt needs the same namespaces, and each takes a second under a small CPU quota
@@ -166,16 +166,22 @@ async def probe_rung(
     return None, why
 
 
-def _may_copy_sockets(sandbox: Sandbox) -> bool:
+def may_copy_descriptors(*, of_other_user: bool) -> bool:
     """Return whether a shim may use pidfd_getfd on its app, which needs the same rights as ptrace."""
-    status = Path("/proc/self/status").read_text().split()
-    is_capable = bool(int(status[status.index("CapEff:") + 1], 16) >> CAP_SYS_PTRACE & 1)
-    scope = int(YAMA_SCOPE.read_text()) if YAMA_SCOPE.exists() else 0
-    if scope > (2 if is_capable else 1) or (sandbox.has_own_users and not is_capable):
+    status = read_file("/proc/self/status").split()
+    is_capable = bool(int(status[status.index(b"CapEff:") + 1], 16) >> CAP_SYS_PTRACE & 1)
+    scope = int(read_file("/proc/sys/kernel/yama/ptrace_scope") or 0)
+    if scope > (2 if is_capable else 1) or (of_other_user and not is_capable):
         return False
-    # A seccomp profile, or a kernel before 5.6, fails with another error before it looks at the descriptor.
-    failed = ctypes.CDLL(None, use_errno=True).syscall(confine.SAME_EVERYWHERE["pidfd_getfd"], -1, 0, 0) < 0
-    return failed and ctypes.get_errno() == errno.EBADF
+    try:
+        process = process_descriptor(os.getpid())
+    except OSError:
+        return False
+    copy = int(ctypes.CDLL(None).syscall(confine.SAME_EVERYWHERE["pidfd_getfd"], process, process, 0))
+    os.close(process)
+    if copy >= 0:
+        os.close(copy)
+    return copy >= 0
 
 
 async def _can_mount() -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import re
 import socket
@@ -10,11 +9,10 @@ from array import array
 from pathlib import Path
 
 from mesh.dataclass import dataclass
-from mesh.loop.linux_calls import process_descriptor
 from scheduler.runtimes import confine
 from scheduler.runtimes.cgroups import NO_CONTROL_GROUPS, ControlGroups
 from scheduler.runtimes.procfs import read_file
-from scheduler.runtimes.sandbox import SandboxLevel, closed_ancestor
+from scheduler.runtimes.sandbox import Sandbox, SandboxLevel, closed_ancestor
 from scheduler.runtimes.sandbox_probe import (
     NEEDS_CAPABILITIES,
     NEEDS_CGROUPS,
@@ -24,10 +22,12 @@ from scheduler.runtimes.sandbox_probe import (
     NEEDS_ROOT,
     NO_BUBBLEWRAP,
     SandboxProbeResult,
+    may_copy_descriptors,
 )
 
 NETWORK = "network"
 CGROUPS = "cgroups"
+SERVICES = "services"
 RESTART = "then restart the node"
 UNSANDBOXED = "or restart the node with --unsandboxed (FREECLOUD_UNSANDBOXED=true) if you trust every app in the mesh"
 
@@ -42,7 +42,6 @@ USER_NAMESPACE_SWITCHES = (
 )
 """Settings that turn user namespaces off when they are 0, each with a value that turns them on."""
 
-CAP_SYS_PTRACE = 19
 SO_ATTACH_FILTER = 26
 
 
@@ -68,7 +67,7 @@ class Machine:
 class Problem:
     """Why one sandbox level, or the network filter, is unavailable."""
 
-    part: str  # a sandbox level, NETWORK or CGROUPS
+    part: str  # a sandbox level, NETWORK, CGROUPS or SERVICES
     reason: str
     cure: str  # "" if none is known
 
@@ -103,7 +102,8 @@ class SandboxReport:
         return self._lines() if self.is_sandboxed else self.warnings()
 
     def _lines(self) -> list[str]:
-        return [str(problem) for problem in self.problems if problem.part != CGROUPS]  # only `doctor` reports that
+        """Leave out the problems that only `doctor` reports."""
+        return [str(problem) for problem in self.problems if problem.part not in (CGROUPS, SERVICES)]
 
 
 def explain(
@@ -131,6 +131,8 @@ def explain(
         found.append(("automatic", reason, "set it to auto"))
     if sandbox is not None and is_sandboxed and not sandbox.brokered:
         found.append((NETWORK, *_network(probed.network_error, machine)))
+    if sandbox is not None and sandbox.brokered and sandbox.why_no_services:
+        found.append((SERVICES, sandbox.why_no_services, _services_cure(sandbox, machine)))
     problems = tuple(Problem(part, reason, cure and f"{cure}, {RESTART}") for part, reason, cure in found)
     if sandbox is not None and groups.reason:
         problems += (
@@ -215,12 +217,18 @@ def _network(error: str, machine: Machine) -> tuple[str, str]:
     return f"the network filter does not work here ({error})", ""
 
 
+def _services_cure(sandbox: Sandbox, machine: Machine) -> str:
+    if not sandbox.has_own_hosts:
+        return CONTAINER_CURE if machine.in_container else "install bubblewrap and allow user namespaces"
+    if machine.is_root:
+        return "add the capability (Docker: --cap-add SYS_PTRACE)"
+    return "run `sudo sysctl -w kernel.yama.ptrace_scope=1`, and allow pidfd_getfd in any seccomp profile"
+
+
 def inspect_machine(state_directory: Path) -> Machine:
     """Collect the facts. Blocks."""
     status = dict(line.partition(":\t")[::2] for line in read_file("/proc/self/status").decode("latin-1").split("\n"))
     has_marker = any(Path(marker).exists() for marker in ("/.dockerenv", "/run/.containerenv"))
-    may_trace_others = bool(int(status.get("CapEff", "0"), 16) >> CAP_SYS_PTRACE & 1)
-    may_trace_children = os.getuid() != 0 and _setting("kernel.yama.ptrace_scope") in ("", "0", "1")
     return Machine(
         kernel=os.uname().release,
         is_root=os.getuid() == 0,
@@ -229,7 +237,7 @@ def inspect_machine(state_directory: Path) -> Machine:
         switches_off=tuple(name for name, _ in USER_NAMESPACE_SWITCHES if _setting(name) == "0"),
         landlock_abi=confine.landlock_abi(),
         can_filter_tcp=_can_filter_tcp(),
-        can_copy_descriptors=(may_trace_others or may_trace_children) and _has_pidfd_getfd(),
+        can_copy_descriptors=may_copy_descriptors(of_other_user=os.getuid() == 0),
         closed_folder=str(closed_ancestor(state_directory) or ""),
     )
 
@@ -246,15 +254,3 @@ def _can_filter_tcp() -> bool:
     except OSError:
         return False
     return True
-
-
-def _has_pidfd_getfd() -> bool:
-    try:
-        process = process_descriptor(os.getpid())
-    except OSError:
-        return False
-    copy = int(ctypes.CDLL(None).syscall(confine.SAME_EVERYWHERE["pidfd_getfd"], process, process, 0))
-    os.close(process)
-    if copy >= 0:
-        os.close(copy)
-    return copy >= 0

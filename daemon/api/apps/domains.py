@@ -85,7 +85,7 @@ async def add_domain(call: Call) -> Domain:
     if app not in state.apps:
         raise _no_app(app)
     if not serves_http(state, state.apps[app]):
-        raise UsageError(f"cannot add a domain to app {app}", why="it is a worker and serves no HTTP")
+        raise UsageError(f"cannot add a domain to app {app}", why="it is a worker or a service, and has no URL")
     if (owner := public_names(state).get(name, app)) != app:
         hint = _how_to_free(state, name, owner)
         raise RefusedError(f"domain {name} belongs to app {owner}", hint=hint, code="domain.taken")

@@ -12,6 +12,7 @@ from consensus.ledger.records import App, Assignment, ReleaseState
 from daemon.api.apps.app_logs import LAST_LOG_LINES, log_tail
 from daemon.api.apps.deploy_logs import SEARCHED_LINES, OutputRelay, error_line, failure_log, readable, with_full_cause
 from daemon.api.apps.secrets import app_secrets_of
+from daemon.api.apps.uses import uses_warnings
 from daemon.api.services import Services
 from daemon.api.views import app_document
 from daemon.base.clock import deadline_in, when
@@ -215,6 +216,8 @@ class _Rollout:
             await self._relay.drain()
             text = f"release {release} is healthy"
             line = deploy_line(app.name, release, text, "healthy", urls=told["urls"], debts=warnings)
+            if "service" in told:
+                line["service"] = told["service"]
             if "published" in told:
                 line["published"] = told["published"]
             return line
@@ -223,7 +226,7 @@ class _Rollout:
         why = with_full_cause(app.reason, log) or f"release {release} did not become healthy"
         if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
-        warnings = _pending_warnings(services, app.name)
+        warnings = [*_pending_warnings(services, app.name), *uses_warnings(services, self._manifest)]
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
             kept = f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"

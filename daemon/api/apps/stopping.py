@@ -57,7 +57,10 @@ async def follow_start(call: Call, name: str, is_changed: bool, emit: Emit[Deplo
     async def relay(line: RestartLine) -> None:
         text = line["text"].removeprefix(f"{name}: ")
         if line["outcome"] == "restarted":
-            await emit(deploy_line(name, release, text, "healthy", urls=app["urls"]))
+            last = deploy_line(name, release, text, "healthy", urls=app["urls"])
+            if "service" in app:
+                last["service"] = app["service"]
+            await emit(last)
         elif line["outcome"] == "stalled":
             await emit(deploy_line(name, release, f"{text}; see `freecloud apps why {name}`", "failed"))
         else:

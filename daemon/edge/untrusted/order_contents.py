@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import Assignment, MemberStatus
-from daemon.apps.domains.ownership import public_names, wildcard_suffixes
+from daemon.apps.domains.ownership import is_public, public_names, wildcard_suffixes
 from daemon.edge.untrusted.orders import FAILED_APPS_LEVEL, Orders, PublicApp
 from mesh.errors import DamagedError
 from mesh.names import NodeId
@@ -89,7 +89,7 @@ def _current_manifest(state: LedgerState, app: str) -> Manifest:
 
 
 def _public_apps(state: LedgerState) -> tuple[PublicApp, ...]:
-    domains: dict[str, list[str]] = {name: [] for name in sorted(state.apps) if _current_manifest(state, name).public}
+    domains: dict[str, list[str]] = {name: [] for name in sorted(state.apps) if is_public(state, name)}
     for domain, owner in sorted(public_names(state).items()) if domains else ():
         if owner in domains:
             domains[owner].append(domain)

@@ -17,7 +17,16 @@ from daemon.edge.untrusted.remote_apps import FETCHES_MAX, RemoteApps
 from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
-from scheduler.manifest.manifest import AUTOSCALE_LEVEL, PACKAGES_LEVEL, STOP_LEVEL, Autoscaling, Http, Manifest, Stop
+from scheduler.manifest.manifest import (
+    AUTOSCALE_LEVEL,
+    PACKAGES_LEVEL,
+    STOP_LEVEL,
+    AppKind,
+    Autoscaling,
+    Http,
+    Manifest,
+    Stop,
+)
 from tests.unit.daemon.untrusted_mesh import HOSTED, PLAIN, TRUSTED, assign, decrypt, set_secrets, three_members
 
 SHOP = Manifest("shop", "serve", secrets=("KEY", "database:shop"), hosted=True)
@@ -67,6 +76,7 @@ def test_only_public_apps_are_named():
     before = assign(state, OPEN, PLAIN)
     assign(state, replace(OPEN, public=True, domains=("open.example",)), PLAIN)
     assign(state, Manifest("private", "serve", domains=("private.example",)), TRUSTED)
+    assign(state, Manifest("published", "serve", kind=AppKind.SERVICE, public=True), TRUSTED)
     orders = orders_for(state, PLAIN, decrypt)
     assert orders.public == (PublicApp("open", ("open.example",)),)
     assert orders.private_replicas == (before.replica_id,)

@@ -172,9 +172,20 @@ async def test_the_error_of_an_installed_bubblewrap_is_reported(home: Path, monk
 
 def test_doctor_notes_missing_cgroups_without_a_warning() -> None:
     groups = ControlGroups((), reason="it was started from a shell", cure="install the service")
-    sandbox = replace(bare_sandbox(), rung=SandboxLevel.BUBBLEWRAP, brokered=True)
+    sandbox = replace(bare_sandbox(), rung=SandboxLevel.BUBBLEWRAP, brokered=True, copies_sockets=True)
     report = explain(SandboxProbeResult(sandbox, ()), LAPTOP, groups=groups)
     assert (report.warnings(), report.log_lines()) == ([], [])
     node = {"sandbox": "bubblewrap", "sandbox_problems": [asdict(problem) for problem in report.problems]}
     text = "note: apps have no cgroup limits on memory, pids, cpu: it was started from a shell; install the service"
     assert list(_sandbox(node))[1:] == [{"ok": True, "text": text, "hint": ""}]
+
+
+@pytest.mark.parametrize(("own_mounts", "cure"), [(False, "install bubblewrap"), (True, "ptrace_scope=1")])
+def test_doctor_notes_why_a_node_runs_no_apps_with_uses(own_mounts: bool, cure: str) -> None:
+    sandbox = replace(bare_sandbox(), rung=SandboxLevel.LANDLOCK, brokered=True, own_mounts=own_mounts)
+    report = explain(SandboxProbeResult(sandbox, ()), LAPTOP)
+    assert (report.warnings(), report.log_lines()) == ([], [])
+    _, note = _sandbox({"sandbox": "landlock", "sandbox_problems": [asdict(problem) for problem in report.problems]})
+    assert note["ok"]
+    assert note["text"].startswith(f"note: this node runs no apps with `uses`: {sandbox.why_no_services}")
+    assert cure in note["text"]

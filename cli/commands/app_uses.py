@@ -1,0 +1,30 @@
+"""Prints an app's port, the services that it uses, and the apps that use it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from daemon.documents.apps import App, UsedService
+
+
+def fields(app: App) -> dict[str, str]:
+    """Return the lines for `apps show`. A web app's port matters only if another app uses it."""
+    found = {
+        "port": str(app.get("port") or "") if app["kind"] == "service" or app.get("used_by") else "",
+        "uses": ", ".join(map(_used, app.get("uses", ()))),
+        "used by": ", ".join(app.get("used_by", ())),
+    }
+    return {label: text for label, text in found.items() if text}
+
+
+def how_to_reach(app: str, address: str) -> str:
+    """Explain how to connect to a service at NAME:PORT."""
+    proxy = f"`freecloud proxy {app} {address.rpartition(':')[2]}`"
+    return f"it has no URL; apps with `uses: [{app}]` connect to {address}, and {proxy} brings it to this machine"
+
+
+def _used(used: UsedService) -> str:
+    address = used["host"] + (f":{used['port']}" if used["port"] else "")
+    notes = [*([f"app {used['app']}"] if used["app"] != used["host"] else []), *filter(None, [used["problem"]])]
+    return f"{address} ({' '.join(notes)})" if notes else address

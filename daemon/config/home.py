@@ -16,6 +16,7 @@ HOME/
   bundles/           the source archives of releases, by content hash
   chunks/            encrypted file chunks, by hash
   apps/ logs/        local app replicas and their output
+  volumes/           the volumes of apps, unencrypted, and their mirrors for snapshots
   metrics/           48 hours of this node's metrics, one file per hour
   builds/ venvs/     apps' build results, download caches and Python environments
   packages/          runtimes and tools from conda-forge
@@ -123,6 +124,10 @@ class Home:
     @property
     def apps(self) -> Path:
         return self.root / "apps"
+
+    @property
+    def volumes(self) -> Path:
+        return self.root / "volumes"
 
     @property
     def logs(self) -> Path:

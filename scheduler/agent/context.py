@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import field
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import Literal, Protocol
 
 import trio
 
@@ -38,6 +39,32 @@ class Bundles(Protocol):
         """The source of this name into `folder`, which is made, fetched from a holder if need be."""
 
 
+RunRole = Literal["replica", "one-off", "exec"]
+
+
+class Volumes(Protocol):
+    """The interface through which runs get their app's volumes."""
+
+    def attach(
+        self,
+        plan: ReplicaPlan,
+        role: RunRole,
+        work: Path | None,
+        run_folder: Path,
+        run_id: str,
+        on_wait: Callable[[], None],
+    ) -> AbstractAsyncContextManager[Callable[[Launch], Launch]]:
+        """Wait until a run may write, and yield a function that adds the volumes to its launch. Start it in the block.
+
+        Args:
+            work: The folder to link the volumes into; None if a process that is running there has them already.
+            on_wait: Called, perhaps repeatedly, while the run has to wait.
+        """
+
+    def was_paused(self, app: str, since: float) -> bool:
+        """Return whether the app has been paused for a snapshot at any moment since this time."""
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicaContext:
     """The services and settings that all replicas on a node share, such as the runtime, sandbox and builder."""
@@ -60,6 +87,7 @@ class ReplicaContext:
     reached: Counter[str] = field(default_factory=Counter)  # how often replicas ran into a limit, by its name
     s3_port: int = 0
     services_socket: Path | None = None
+    volumes: Callable[[], Volumes] | None = None  # None on an untrusted node
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +120,7 @@ async def prepare(
         FailedError: With the code BUILD_FAILED if the release is at fault.
     """
     fetch = partial(fetch_source, plan, around)
-    await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, plan.replica_id)
+    await trio.to_thread.run_sync(replica_files.make_folder, folder, around.sandbox, replica_files.user_of(plan))
     built = Built(plan.app, key="")
     if plan.has_build:
         built = await around.builder.provide(plan, folder, fetch, on_stage)
@@ -101,6 +129,23 @@ async def prepare(
         await fetch(folder.unpacking)
         await trio.to_thread.run_sync(replica_files.finish_unpacking, folder, around.sandbox, plan)
     return await trio.to_thread.run_sync(_add_programs, plan, around, folder, built)
+
+
+def attach_volumes(
+    plan: ReplicaPlan,
+    around: ReplicaContext,
+    role: RunRole,
+    work: Path | None,
+    run_folder: Path,
+    run_id: str,
+    on_wait: Callable[[], None] = lambda: None,
+) -> AbstractAsyncContextManager[Callable[[Launch], Launch]]:
+    """Call `Volumes.attach` if the app has volumes."""
+    if not plan.volumes:
+        return nullcontext(lambda launch: launch)
+    if around.volumes is None:
+        raise FailedError("this node cannot hold volumes")
+    return around.volumes().attach(plan, role, work, run_folder, run_id, on_wait)
 
 
 async def fetch_source(plan: ReplicaPlan, around: ReplicaContext, into: Path) -> None:
@@ -148,7 +193,7 @@ async def make_launch(
     """The launch of this replica's own command. Its secrets are written here, and removed by the run at its end."""
     if plan.uses and (why := around.sandbox.why_no_services):
         raise FailedError("this node cannot run an app with `uses`", why=why, hint="run `freecloud doctor` on it")
-    owner = around.sandbox.owner_of(plan.replica_id)
+    owner = around.sandbox.owner_of(replica_files.user_of(plan))
     secrets_folder = await trio.to_thread.run_sync(replica_files.write_secrets, secret_values, owner)
     private_tmp = around.sandbox.private_tmp()
     return Launch(

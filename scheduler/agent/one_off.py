@@ -24,7 +24,7 @@ from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.loop.sleep import beat
 from mesh.versioned import Codec
 from scheduler import ports
-from scheduler.agent.context import ReplicaContext, make_launch, prepare
+from scheduler.agent.context import ReplicaContext, attach_volumes, make_launch, prepare
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.evidence import diagnose_exit
 from scheduler.agent.local_plan import may_renew, stop_reason
@@ -166,25 +166,26 @@ class OneOff:
         self._plan = plan
         await trio.to_thread.run_sync(_make_parent, folder)
         prepared = await prepare(plan, around, folder)
-        values = await around.open_secrets(plan.secrets) if plan.secrets else {}
         token = secrets.token_hex(8)
-        entitled = await _retry(lambda: self._propose(ClaimRun(self.record.app, self.record.number, token)))
-        with trio.CancelScope(shield=True):  # from here on there may be a process, which `stop` must find
-            port = ports.free_port(around.rng, around.ports_given())
-            self.started = Started(self.record, token, port, plan.disk_bytes, timeout_s, boottime())
-            await trio.to_thread.run_sync(_write_started, folder, self.started)
-            launch = await make_launch(
-                plan,
-                around,
-                folder,
-                run_id=token,
-                port=port,
-                prepared=prepared,
-                secret_values=values,
-                entitled=entitled,
-            )
-            run = await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
-        return run  # noqa: RET504 - mypy assumes that the cancel scope may swallow the return
+        async with attach_volumes(plan, around, "one-off", folder.work, folder.run, token) as with_volumes:
+            values = await around.open_secrets(plan.secrets) if plan.secrets else {}
+            entitled = await _retry(lambda: self._propose(ClaimRun(self.record.app, self.record.number, token)))
+            with trio.CancelScope(shield=True):  # from here on there may be a process, which `stop` must find
+                port = ports.free_port(around.rng, around.ports_given())
+                self.started = Started(self.record, token, port, plan.disk_bytes, timeout_s, boottime())
+                await trio.to_thread.run_sync(_write_started, folder, self.started)
+                launch = await make_launch(
+                    plan,
+                    around,
+                    folder,
+                    run_id=token,
+                    port=port,
+                    prepared=prepared,
+                    secret_values=values,
+                    entitled=entitled,
+                )
+                run = await around.runtime.start(with_volumes(launch), deadline=trio.current_time() + START_S_MAX)
+        return run
 
     def _make_plan(self) -> tuple[ReplicaPlan, float]:
         """Return the release's plan with this run's command, and the time limit."""

@@ -27,7 +27,7 @@ from mesh.loop.sleep import beat
 from scheduler import ports
 from scheduler.agent import evidence, replica_files
 from scheduler.agent.backoff import Backoff
-from scheduler.agent.context import ReplicaContext, make_launch, prepare
+from scheduler.agent.context import Prepared, ReplicaContext, attach_volumes, make_launch, prepare
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import ReplicaFolder
@@ -35,6 +35,7 @@ from scheduler.agent.restart_delay import RestartDelay
 from scheduler.agent.run_monitor import RunMonitor
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, StartRecord
 from scheduler.manifest.manifest import EXCLUSIVE_GRACE_S, STOP_GRACE_S, Stop
+from scheduler.planning.model import WAITING_FOR_VOLUMES
 from scheduler.runtimes.logs import BUILD_DONE, BUILD_STOPPED, append_note, first_note, log_path
 from scheduler.runtimes.messages import ReplicaPlan, ReplicaRecord
 from scheduler.runtimes.procfs import boottime
@@ -43,6 +44,7 @@ from scheduler.runtimes.runtime import (
     EXCLUSIVE_RENEW_EVERY_S,
     RENEW_EVERY_S,
     RENEWAL_LIMIT_S,
+    Launch,
     Run,
     RunExit,
     RunFacts,
@@ -60,6 +62,9 @@ needs a few hundred milliseconds; whoever missed it is refused at the tunnel bef
 
 DRAIN_S = 60.0
 """The default time for open requests to finish before the stop signal: as long as the ingress waits for a response."""
+
+VOLUME_DRAIN_S = 2.0
+"""The same for an app with volumes, which is unavailable meanwhile."""
 
 
 class Replica:
@@ -101,6 +106,7 @@ class Replica:
         self._reached: Counter[str] = Counter()  # what of the present run is in the node's sums
         self._flooded = False  # its folders have to be emptied before the next start
         self._disk: DiskWatch | None = None
+        self._is_yielding = False  # its run is being stopped for an operation on its volumes
 
     @property
     def report(self) -> ReplicaReport:
@@ -161,28 +167,40 @@ class Replica:
         plan, around = self.plan, self._around
         prepared = await prepare(plan, around, self._folder)
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
-        own = await make_launch(
-            plan,
-            around,
-            self._folder,
-            run_id=secrets.token_hex(8),
-            port=self._port,
-            prepared=prepared,
-            secret_values=values,
-            entitled=boottime(),
-        )
-        launch = replace(
-            own,
-            group=f"{plan.replica_id}-{run_folder.name}",
-            command=prepared.tools.activated(command),
-            run_folder=run_folder,
-            log=log,
-            stdio=stdio,
-            exclusive=False,
-            stop=Stop(),
-            renewal_limit_s=RENEWAL_LIMIT_S,
-        )
-        return await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
+        run_id, work = secrets.token_hex(8), self._folder.work if self._run is None else None
+        async with attach_volumes(plan, around, "exec", work, run_folder, run_id) as with_volumes:
+            own = await make_launch(
+                plan,
+                around,
+                self._folder,
+                run_id=run_id,
+                port=self._port,
+                prepared=prepared,
+                secret_values=values,
+                entitled=boottime(),
+            )
+            launch = replace(
+                with_volumes(own),
+                group=f"{plan.replica_id}-{run_folder.name}",
+                command=prepared.tools.activated(command),
+                run_folder=run_folder,
+                log=log,
+                stdio=stdio,
+                exclusive=False,
+                stop=Stop(),
+                renewal_limit_s=RENEWAL_LIMIT_S,
+            )
+            return await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
+
+    async def yield_volumes(self) -> None:
+        """Take no new requests and let open ones finish, because the caller is about to stop the run.
+
+        The replica then waits for its volumes, and does not count the end of the run as a failure.
+        """
+        self._is_yielding, self._door_open = True, False
+        self._tell(ReplicaHealth.STARTING, "stopping to release its volumes")
+        with trio.move_on_after(VOLUME_DRAIN_S):
+            await self._around.wait_idle(self.plan.replica_id)
 
     def retire(self, reason: str, *, leave_s: float = LEAVE_S, drain_s: float = DRAIN_S) -> None:
         """Stop it gracefully and remove its folder; `run` then returns. A further call can only shorten the drain.
@@ -192,6 +210,8 @@ class Replica:
             leave_s: How long a healthy replica still takes new requests, so that every node hears of it first.
             drain_s: How long open requests may then take to finish.
         """
+        if self.plan.volumes:
+            leave_s, drain_s = 0.0, min(drain_s, VOLUME_DRAIN_S)
         self._draining.deadline = min(self._draining.deadline, trio.current_time() + leave_s + drain_s)
         if self._retire_reason is None:
             self._retire_reason = reason
@@ -221,7 +241,10 @@ class Replica:
             cause, healthy_s = await self._attend(run)
             run = None
             self._run, self._port = None, 0
-            await self._wait_before_restart(cause, healthy_s)
+            if self._is_yielding:
+                self._is_yielding, self._door_open = False, not self.retiring
+            else:
+                await self._wait_before_restart(cause, healthy_s)
             if self._flooded:
                 self._flooded = False
                 await trio.to_thread.run_sync(replica_files.empty, self._folder)
@@ -256,7 +279,9 @@ class Replica:
         """Create the folder, with a record by which a later daemon knows whose it is."""
         plan, around = self.plan, self._around
         self._tell(ReplicaHealth.STARTING, "preparing")
-        await trio.to_thread.run_sync(replica_files.make_folder, self._folder, around.sandbox, plan.replica_id)
+        await trio.to_thread.run_sync(
+            replica_files.make_folder, self._folder, around.sandbox, replica_files.user_of(plan)
+        )
         self._record = ReplicaRecord(plan, run_id="", port=0, restarts=self._backoff.restarts)
         await trio.to_thread.run_sync(replica_files.write_record, self._folder, self._record)
 
@@ -267,11 +292,20 @@ class Replica:
         if plan.has_build and not self._is_built:
             self._is_built = True
             await self._note(BUILD_DONE)
+        run_id = secrets.token_hex(8)
+        async with attach_volumes(plan, around, "replica", folder.work, folder.run, run_id, self._wait) as with_volumes:
+            return await self._launch(run_id, prepared, with_volumes)
+
+    def _wait(self) -> None:
+        if self._detail != WAITING_FOR_VOLUMES:
+            self._tell(ReplicaHealth.STARTING, WAITING_FOR_VOLUMES)
+
+    async def _launch(self, run_id: str, prepared: Prepared, with_volumes: Callable[[Launch], Launch]) -> Run:
+        plan, around, folder = self.plan, self._around, self._folder
         self._tell(ReplicaHealth.STARTING, "starting")
         entitled = await around.confirm(plan) if plan.exclusive else boottime()
         values = await around.open_secrets(plan.secrets) if plan.secrets else {}
         port = 0 if plan.worker else ports.free_port(around.rng, around.ports_given())
-        run_id = secrets.token_hex(8)
         # From here on there may be a process: a retirement waits these few milliseconds, so that it finds it.
         with trio.CancelScope(shield=True):
             self._record = ReplicaRecord(plan, run_id=run_id, port=port, restarts=self._backoff.restarts)
@@ -286,7 +320,7 @@ class Replica:
                 secret_values=values,
                 entitled=entitled,
             )
-            run = await around.runtime.start(launch, deadline=trio.current_time() + START_S_MAX)
+            run = await around.runtime.start(with_volumes(launch), deadline=trio.current_time() + START_S_MAX)
             self._run, self._port = run, port
         self._tell(ReplicaHealth.STARTING, "started")
         return run
@@ -295,7 +329,7 @@ class Replica:
         """Check and renew until the run ends or has to be ended. Return why, and how long it was healthy, if ever."""
         why: list[str | RunExit] = []
         self._reached.clear()
-        owner = self._around.sandbox.owner_of(self.plan.replica_id)
+        owner = self._around.sandbox.owner_of(replica_files.user_of(self.plan))
         monitor = RunMonitor(
             self.plan,
             run,
@@ -304,6 +338,7 @@ class Replica:
             starts=self._starts,
             is_proven=self._is_proven,
             report=self._tell,
+            was_paused=self._was_paused,
         )
 
         async with trio.open_nursery() as nursery:
@@ -332,14 +367,18 @@ class Replica:
                 await run.stop(self.plan.stop.grace_s)
         self._count_reached(run)
         healthy_s = None if monitor.healthy_since is None else trio.current_time() - monitor.healthy_since
-        if isinstance(why[0], str):
-            return Cause(why[0]), healthy_s
+        if isinstance(why[0], str) or self._is_yielding:
+            return Cause(str(why[0])), healthy_s
         cause = await trio.to_thread.run_sync(
             evidence.diagnose_exit, self.plan, why[0], self._log, self._folder.work, healthy_s is not None
         )
         if cause.explained and not why[0].out_of_memory:  # the shim logs that one
             await self._note(cause.text)
         return cause, healthy_s
+
+    def _was_paused(self, since: float) -> bool:
+        volumes = self._around.volumes
+        return bool(self.plan.volumes) and volumes is not None and volumes().was_paused(self.plan.app, since)
 
     async def _note(self, text: str) -> None:
         await trio.to_thread.run_sync(append_note, self._log, text)
@@ -366,7 +405,7 @@ class Replica:
         while True:
             entitled = self._around.entitled() if self.plan.exclusive else boottime()
             if await run.renew(entitled):
-                self._renewed = entitled
+                self._renewed = max(self._renewed, entitled)
             self._count_reached(run)
             if self.plan.exclusive:
                 await trio.sleep(EXCLUSIVE_RENEW_EVERY_S)
@@ -391,10 +430,11 @@ class Replica:
         """Stop a retired replica, or whatever run an earlier daemon left of it."""
         run = self._run or await self._adopt()
         if run is not None:
-            grace_s = min(self.plan.stop.grace_s, EXCLUSIVE_GRACE_S) if self.plan.exclusive else self.plan.stop.grace_s
-            async with self._supervising(run, renew=not self.plan.exclusive):
+            is_rushed = self.plan.exclusive and not self.plan.volumes  # with volumes, its successor waits for it
+            grace_s = min(self.plan.stop.grace_s, EXCLUSIVE_GRACE_S) if is_rushed else self.plan.stop.grace_s
+            async with self._supervising(run, renew=not is_rushed):
                 with self._unhurried:
-                    await self._drain(run, grace_s)
+                    await self._drain(run, grace_s if is_rushed else 0.0)
                     await run.stop(grace_s)
                 if self._unhurried.cancelled_caught:
                     await run.stop(min(grace_s, STOP_GRACE_S))
@@ -434,10 +474,12 @@ class Replica:
     def _tell(self, health_now: ReplicaHealth, detail: str) -> None:
         if self._retire_reason is not None and health_now is not ReplicaHealth.STOPPING:
             return
+        if self._is_yielding and health_now not in (ReplicaHealth.STARTING, ReplicaHealth.STOPPING):
+            return
         if health_now is ReplicaHealth.HEALTHY:
             self._starts.healthy()
             self._is_proven = True
-        if health_now is ReplicaHealth.STARTING:
+        if health_now is ReplicaHealth.STARTING and detail != WAITING_FOR_VOLUMES:  # which the leader matches
             detail = self._starts.starting(detail)
         self._health, self._detail = health_now, detail
         self._on_change()

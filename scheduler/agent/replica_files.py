@@ -119,9 +119,19 @@ class ReplicaFolder:
         return self.path / "record.bin"
 
 
-def make_folder(folder: ReplicaFolder, sandbox: Sandbox, replica_id: str) -> None:
+def volume_user(app: str) -> str:
+    """Return the name of the user that owns an app's volumes."""
+    return f"{app}.volumes"
+
+
+def user_of(plan: ReplicaPlan) -> str:
+    """Return the name from which a run's uid derives. All runs of an app with volumes share one."""
+    return volume_user(plan.app) if plan.volumes else plan.replica_id
+
+
+def make_folder(folder: ReplicaFolder, sandbox: Sandbox, user: str) -> None:
     """Everything but the source; safe to repeat, and repeated before each run: the sandbox may be another one now."""
-    owner = sandbox.owner_of(replica_id)
+    owner = sandbox.owner_of(user)
     folder.path.mkdir(parents=True, exist_ok=True)
     folder.path.chmod(0o700 if owner is None else 0o711)
     folder.run.mkdir(mode=0o700, exist_ok=True)
@@ -189,7 +199,7 @@ def clear_unfinished(folder: ReplicaFolder) -> bool:
 
 def finish_unpacking(folder: ReplicaFolder, sandbox: Sandbox, plan: ReplicaPlan) -> None:
     """Turn what was unpacked into the app's folder: whole or not at all, whatever happens in between."""
-    owner = sandbox.owner_of(plan.replica_id)
+    owner = sandbox.owner_of(user_of(plan))
     folder.unpacking.chmod(0o700)
     if owner is not None:
         give_tree(folder.unpacking, owner)

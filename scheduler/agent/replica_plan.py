@@ -41,7 +41,7 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
         restart=RestartPolicy(
             first_s=restart.backoff_min_s, last_s=restart.backoff_max_s, give_up_after=restart.give_up_after
         ),
-        exclusive=manifest.exclusive,
+        exclusive=manifest.has_lease,
         start_s_max=max(START_S_MAX, manifest.rollout.deadline_s),
         worker=manifest.kind is AppKind.WORKER,
         build=manifest.build,
@@ -60,6 +60,6 @@ def plan_of(assignment: Assignment, release: Release) -> ReplicaPlan:
 def is_exclusive(release: Release | None) -> bool:
     """Whether replicas of this release must never run twice; one that cannot be read counts: nothing of it runs."""
     try:
-        return release is None or decode_manifest(release.manifest).exclusive
+        return release is None or decode_manifest(release.manifest).has_lease
     except FreecloudError:
         return True

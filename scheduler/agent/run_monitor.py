@@ -44,6 +44,7 @@ class RunMonitor:
         starts: The replica's history of failed starts, to which the monitor adds its diagnoses.
         is_proven: Whether the replica has been healthy before, or was adopted from a previous daemon process.
         report: Called with each change of health or reason.
+        was_paused: Returns whether the app has been paused for a snapshot since a time. A check then does not count.
     """
 
     def __init__(
@@ -56,10 +57,12 @@ class RunMonitor:
         starts: StartRecord,
         is_proven: bool,
         report: Callable[[ReplicaHealth, str], None],
+        was_paused: Callable[[float], bool] = lambda since: False,
     ) -> None:
         self._plan, self._run, self._port, self._owner = plan, run, port, owner
         self._starts = starts
         self._report = report
+        self._was_paused = was_paused
         self._began = trio.current_time()
         self._accept_until = self._began + (ACCEPT_S_MAX if plan.fails_fast and not is_proven else 0.0)
         self._host = plan.domains[0] if plan.domains else f"{plan.app}.localhost"
@@ -102,7 +105,11 @@ class RunMonitor:
             soon = now + max(PORT_CHECK_S_MIN, (now - self._began) / PORT_CHECK_RATIO)
             await sleep.until(min(due, soon) if is_closed else due)
             is_starting = gate.health is ReplicaHealth.STARTING
-            failure = await probe.check(must_accept=is_starting and trio.current_time() < self._accept_until)
+            asked_at = trio.current_time()
+            failure = await probe.check(must_accept=is_starting and asked_at < self._accept_until)
+            if failure is not None and self._was_paused(asked_at):
+                await trio.sleep(check.interval_s)
+                continue
             is_closed = is_starting and failure is not None and failure.refused
             if is_closed and trio.current_time() < due:
                 continue

@@ -28,7 +28,7 @@ from mesh.loop.sleep import Sleep, next_beat
 from mesh.names import NodeId
 from scheduler.agent import replica_files
 from scheduler.agent.assignments import AssignmentSource, Ledger, LedgerAssignments
-from scheduler.agent.context import Bundles, ReplicaContext
+from scheduler.agent.context import Bundles, ReplicaContext, Volumes
 from scheduler.agent.early_builds import EarlyBuilds
 from scheduler.agent.lease import ExclusiveLease
 from scheduler.agent.local_plan import Running, belongs, decide
@@ -86,6 +86,7 @@ class Runner:
         on_change: Called after every change of `reports()`; must be quick.
         rng: Chooses ports and jitter.
         packages: Installs the packages of apps. Without it, an app that names packages cannot start.
+        volumes: Returns the node's volumes. Without it, an app that names volumes cannot start.
     """
 
     def __init__(
@@ -103,10 +104,12 @@ class Runner:
         rng: random.Random,
         wait_idle: Callable[[str], Awaitable[None]] | None = None,
         packages: PackageSource | None = None,
+        volumes: Callable[[], Volumes] | None = None,
     ) -> None:
         if source is None:
             assert ledger is not None, "a runner needs a ledger or another source of assignments"
             source = LedgerAssignments(config.node_id, ledger)
+        self._me = config.node_id
         self._source = source
         self._drain_s = config.drain_s
         self._ledger = ledger
@@ -129,7 +132,7 @@ class Runner:
             builder=Builder(folders, runtime, sandbox, config.allowance, open_secrets, packages),
             open_secrets=open_secrets,
             retry_facts=source.retry_facts,
-            entitled=self._entitlement.since,
+            entitled=self._entitled,
             confirm=self._confirm,
             ports_given=self._ports_given,
             wait_idle=wait_idle or _at_once,
@@ -139,6 +142,7 @@ class Runner:
             services_socket=config.services_socket,
             allowance=config.allowance,
             rng=rng,
+            volumes=volumes,
         )
         self._runs = None if ledger is None else OneOffRunner(config.node_id, ledger, self._around, source.plan_for)
         self._early = EarlyBuilds(self._around, source.plan_for)
@@ -243,6 +247,15 @@ class Runner:
     def _assigned(self) -> Mapping[str, Assignment]:
         plans = {replica_id: replica.plan for replica_id, replica in self._replicas.items()}
         return self._source.assigned(plans.get)
+
+    @property
+    def context(self) -> ReplicaContext:
+        """The runtime, sandbox and limits that this node's runs share."""
+        return self._around
+
+    def _entitled(self) -> float:
+        """Return when the lease was last confirmed. A node that is marked out renews nothing: the leader is counting."""
+        return 0.0 if self._ledger is not None and self._me in self._ledger.state.outs else self._entitlement.since()
 
     def _ports_given(self) -> set[int]:
         ports = {replica.port_given for replica in self._replicas.values()}

@@ -14,7 +14,15 @@ from scheduler.planning.rollout import CANNOT_START
 DETAIL_CHARACTERS_MAX = 120
 CRASHES_MAX = 3
 
-_STAGES = (*PREPARING_STEPS, "preparing", "start", "reattached", "cannot connect to port", "the app listens but")
+_STAGES = (
+    *PREPARING_STEPS,
+    "preparing",
+    "start",
+    "stopping",
+    "reattached",
+    "cannot connect to port",
+    "the app listens but",
+)
 
 STUCK_S = 6.0
 BUSY_CORES = 0.05

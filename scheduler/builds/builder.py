@@ -16,7 +16,7 @@ import trio
 
 from mesh.errors import FailedError, FreecloudError
 from scheduler.agent.closed_folders import remove_tree
-from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, write_built
+from scheduler.agent.replica_files import Built, ReplicaFolder, RunnerFolders, user_of, write_built
 from scheduler.builds import store
 from scheduler.builds.store import AppBuilds
 from scheduler.builds.toolchain import PackageSource, Toolchain, load_toolchain
@@ -291,7 +291,7 @@ class Builder:
         # A static site needs only what it serves.
         is_unused = plan.runtime == STATIC and modules is not None and not _overlap(modules, PurePosixPath(root))
         remove_tree(folder.unpacking)
-        owner = self._sandbox.owner_of(plan.replica_id)
+        owner = self._sandbox.owner_of(user_of(plan))
         copy_tree(source, folder.unpacking, owner, without=source / modules if modules and is_unused else None)
         folder.unpacking.rename(folder.work)
 

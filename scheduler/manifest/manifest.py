@@ -319,6 +319,11 @@ class Manifest:
         return self.volumes[0].failover_s if self.volumes else 0.0
 
     @property
+    def has_lease(self) -> bool:
+        """Whether a replica stops by itself when its node loses contact with the leader."""
+        return self.exclusive or bool(self.failover_s)
+
+    @property
     def has_build(self) -> bool:
         """Whether a node has more to do for a new release than to unpack its source."""
         return bool(self.install or self.build or self.packages)

@@ -144,8 +144,9 @@ class ProcessRuntime:
             "env": {**launch.environment, **terminal, "FREECLOUD_RUN": launch.run_id},
             "stdio": launch.stdio.descriptors if launch.stdio else None,
             "terminal": bool(terminal),
-            "owner": self._sandbox.owner_of(launch.replica_id),
+            "owner": self._sandbox.owner_of(launch.user_name),
             "exclusive": launch.exclusive,
+            "lock": str(launch.lock or ""),
             "stop_signal": launch.stop.signal,
             "grace_s": launch.stop.grace_s,
             "renewal_limit_s": launch.renewal_limit_s,
@@ -216,6 +217,32 @@ class ProcessRun:
         if self._facts.exit is None:
             return await sweep(self._folder, self._facts.run_id)
         return self._facts.exit
+
+    async def pause(self) -> bool:
+        """Stop all of the run's processes, for at most `PAUSE_S_MAX`. Return false if the run has ended.
+
+        Raises:
+            FailedError: They could not be stopped.
+        """
+        try:
+            await _ask(self._folder, self._facts.run_id, {"op": "pause"})
+        except (OSError, UnavailableError, FailedError) as error:
+            if await self._has_ended():
+                return False
+            raise FailedError("cannot pause the app", why=getattr(error, "why", "") or str(error)) from error
+        return True
+
+    async def resume(self) -> str:
+        """End a pause. Return why the run was not paused for the whole time, or ""."""
+        try:
+            await _ask(self._folder, self._facts.run_id, {"op": "resume"})
+        except (OSError, UnavailableError, FailedError) as error:
+            return getattr(error, "why", "") or str(error)
+        return ""
+
+    async def _has_ended(self) -> bool:
+        record = await trio.to_thread.run_sync(read_record, self._folder)
+        return record is None or record.run_id != self._facts.run_id or record.exit is not None
 
     async def stop(self, grace_s: float) -> RunExit:
         with suppress(OSError, UnavailableError, FailedError):

@@ -104,6 +104,13 @@ class Launch:
     stop: Stop = field(default_factory=Stop)
     uses: tuple[tuple[str, str], ...] = ()  # host names of the services that it may connect to, each with its app
     services_socket: Path | None = None  # where the daemon answers for those
+    user: str = ""  # the name from which its uid derives, if that is not `replica_id`
+    lock: Path | None = None  # a file that the run keeps locked; it does not start if another run has the lock
+    file_bytes_max: int = 0  # the size of one file, if it may exceed `limits.disk_bytes`
+
+    @property
+    def user_name(self) -> str:
+        return self.user or self.replica_id
 
 
 @dataclass(frozen=True, slots=True)

@@ -135,7 +135,7 @@ class Sandbox:
         numbers = confine.MACHINES[os.uname().machine][1]
         port = int(launch.environment.get("PORT", "0"))
         return {
-            "owner": self.owner_of(launch.replica_id),
+            "owner": self.owner_of(launch.user_name),
             "port": port,
             "database": launch.database,
             "local_ports": list(launch.local_ports),
@@ -212,7 +212,7 @@ class Sandbox:
                 "nproc": self._processes_max(launch),
                 "nofile": launch.limits.descriptors,
                 "core": 0,
-                "fsize": launch.limits.disk_bytes,
+                "fsize": launch.file_bytes_max or launch.limits.disk_bytes,
             },
             "drop_capabilities": True,
             "seccomp": "base",
@@ -224,7 +224,7 @@ class Sandbox:
             options["sockets_fd"] = SOCKETS_FD
         if self.supervised:
             options["listen_at"] = int(launch.environment.get("PORT", "0"))
-        owner = self.owner_of(launch.replica_id)
+        owner = self.owner_of(launch.user_name)
         if owner is not None:
             options |= {"uid": owner, "gid": owner}
         return options
@@ -234,7 +234,7 @@ class Sandbox:
         return [str(path) for path in (self.interpreter.prefix, *launch.readable, *secrets)]
 
     def _own_etc_files(self, launch: Launch) -> dict[str, str]:
-        owner = self.owner_of(launch.replica_id)
+        owner = self.owner_of(launch.user_name)
         return etc_files.write_own_files(launch, owner or os.getuid(), owner or os.getgid())
 
     def _mounts(self, launch: Launch) -> dict[str, Any]:
@@ -263,7 +263,7 @@ class Sandbox:
         """RLIMIT_NPROC counts a uid's processes within a user namespace: alone there, the app's limit is the limit;
         sharing the daemon's uid, what that has already comes on top."""
         own_namespace = self.rung is SandboxLevel.BUBBLEWRAP or (self.own_mounts and os.getuid() != 0)
-        if self.owner_of(launch.replica_id) is not None or own_namespace:
+        if self.owner_of(launch.user_name) is not None or own_namespace:
             return launch.limits.pids
         return launch.limits.pids + threads_of_user(os.getuid())
 

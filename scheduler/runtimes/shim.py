@@ -20,6 +20,8 @@ Protocol version 1: one JSON object per line and one reply per request, over `co
                                                               the replica was last known to be assigned here
     {"v": 1, "op": "adopt",  "run": ID, "entitled": SECONDS}  like "renew", from a newly started daemon; logged
     {"v": 1, "op": "stop",   "run": ID, "grace": SECONDS}     send the stop signal, later SIGKILL; reply immediately
+    {"v": 1, "op": "pause",  "run": ID}                       stop all processes for a snapshot of the app's volumes
+    {"v": 1, "op": "resume", "run": ID}                       continue them; refused if the pause had already ended
     {"v": 1, "op": "watch",  "run": ID}                       reply now, and again when the run has ended;
                                                               with "changes": true, also after each status change
 
@@ -48,6 +50,7 @@ def main() -> None:
     with open(0, "rb", closefd=False) as file:
         shim = Shim(folder, decode(file.read(SPEC_BYTES_MAX).decode()))
     try:
+        shim.take_lock()
         shim.listen()
         shim.catch_signals()
         shim.spawn()

@@ -17,6 +17,7 @@ from scheduler.runtimes.shim_files import drain, give_streams, move_up, remove_f
 from scheduler.runtimes.shim_limits import LimitWatch
 from scheduler.runtimes.shim_log import LogRateLimiter, RotatedLog
 from scheduler.runtimes.shim_memory import MemoryWatch, OomKills
+from scheduler.runtimes.shim_pause import Pause
 from scheduler.runtimes.shim_share import FairShare
 from scheduler.runtimes.shim_sockets import SocketBroker
 from scheduler.runtimes.shim_stop import GracePeriod
@@ -79,10 +80,21 @@ class Shim:
         self.sockets: SocketBroker | None = None
         self.share = FairShare(self.cgroups, float(spec.get("cores", 1.0)))
         self.memory = MemoryWatch(int(spec["memory_bytes"])) if spec.get("memory_bytes") else None
+        self.pause = Pause()
         self.oom_kills = OomKills(self.cgroups)
         self.oom_message = str(spec.get("oom_message", f"killed: {OUT_OF_MEMORY}"))
 
     # --- starting ------------------------------------------------------------------------------------------------
+
+    def take_lock(self) -> None:
+        """Lock the file that lets one replica at a time write to an app's volumes, until this process exits."""
+        if path := self.spec.get("lock"):
+            import fcntl
+
+            try:
+                fcntl.flock(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError as error:
+                raise OSError("another replica is still using the volumes") from error
 
     def listen(self) -> None:
         """Take the control socket, in the run's folder."""
@@ -197,7 +209,7 @@ class Shim:
             waits.append(self.share.wait_s())
         if self.output_paused:
             waits.append(self.flow.wait_s())
-        pauses = [part.wait_s() for part in (self.sockets, self.oom_kills, self.grace) if part]
+        pauses = [part.wait_s() for part in (self.sockets, self.oom_kills, self.grace, self.pause) if part]
         waits += [pause_s for pause_s in pauses if pause_s is not None]
         return max(0, int(min(waits) * 1000) + 1)
 
@@ -210,6 +222,7 @@ class Shim:
 
     def check_time(self) -> None:
         now = time.monotonic()
+        self.pause.check()
         if self.grace:
             self.grace.check()
         if self.kill_at and now >= self.kill_at:
@@ -238,6 +251,7 @@ class Shim:
     def end(self, reason: str, grace_s: float) -> None:
         """Ask the app to end; SIGKILL follows after `grace_s`. A second call can only bring the end nearer."""
         kill_at = time.monotonic() + grace_s
+        self.pause.interrupt("the app was stopped during the pause")
         if not self.kill_at:
             self.end_reason = reason
             self.log.note(f"stopping: {reason}")
@@ -390,6 +404,13 @@ class Shim:
                     self.log.note("reattached to the restarted daemon")
             case {"op": "stop", "grace": float() | int() as grace}:
                 self.end("stopped", max(0.0, float(grace)))
+            case {"op": "pause"}:
+                if not self.pause.begin():
+                    return refusal("pause", self.pause.problem)
+            case {"op": "resume"}:
+                self.pause.interrupt("")
+                if self.pause.problem:
+                    return refusal("pause", self.pause.problem)
             case _:
                 return refusal("request", "unknown operation")
         return self.status()

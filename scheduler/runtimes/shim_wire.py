@@ -22,6 +22,9 @@ UNATTENDED_GRACE_S = 10.0
 UNATTENDED_STOP_S = 75.0
 """Without a daemon, every run has ended after this time: its lease, that grace period, and reaping."""
 
+PAUSE_S_MAX = 10.0
+"""The time after which a shim resumes a paused app by itself."""
+
 INFO_FD = 3
 ENV_FD = 4
 SOCKETS_FD = 5

@@ -31,8 +31,8 @@ TABLE_IDS_MAX = 30_000
 TABLE_NAMES_MAX = 1024
 """A table with more names drops those that own no process and no directory."""
 
-OWNED_DIRECTORIES = ("apps/*/tmp", "apps/.*/*/tmp", "builds/*/cache")
-"""Under the state directory: one for each replica, one-off run and app with a build."""
+OWNED_DIRECTORIES = ("apps/*/tmp", "apps/.*/*/tmp", "builds/*/cache", "volumes/*/*.*")
+"""Under the state directory: one for each replica, one-off run, app with a build, and volume."""
 
 CAPABILITIES = {"CHOWN": 0, "DAC_OVERRIDE": 1, "FOWNER": 3, "KILL": 5, "SETGID": 6, "SETUID": 7}
 """The daemon needs these to start, stop and clean up after another user's processes."""

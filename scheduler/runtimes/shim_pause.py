@@ -1,0 +1,90 @@
+# ruff: noqa: PTH208
+# `pathlib` would double what a shim weighs.
+"""Lets the shim (an app's supervisor process) pause the app, so that a copy of its volumes is consistent.
+
+It uses SIGSTOP, which needs no cgroup. The shim resumes the app by itself if the daemon does not.
+"""
+
+from __future__ import annotations
+
+import _signal  # type: ignore[import-not-found]
+import os
+import time
+
+from scheduler.runtimes.procfs import kill, read_file
+from scheduler.runtimes.shim_memory import descendants
+from scheduler.runtimes.shim_wire import PAUSE_S_MAX
+
+SETTLE_S_MAX = 3.0
+"""A thread stops only when its system call returns, such as a long `fsync`."""
+
+RETRY_EVERY_S = 1.0
+"""A parent cannot stop while it waits in `vfork` for a stopped child, so the attempt is then begun again."""
+
+
+class Pause:
+    """Stops and continues all processes below the shim."""
+
+    def __init__(self) -> None:
+        self._stopped: list[int] = []
+        self._until = 0.0
+        self.problem = ""
+        """Why the last pause failed or ended early."""
+
+    def begin(self) -> bool:
+        """Stop every process, and return whether all threads have stopped."""
+        self.end("")
+        began = attempt = time.monotonic()
+        settled: list[int] | None = None
+        while (now := time.monotonic()) < began + SETTLE_S_MAX:
+            processes = descendants(os.getpid())
+            running = [pid for pid in processes if _is_running(pid)]
+            if not running and processes == settled:  # a second look finds a child that was forked during the first
+                self._until = now + PAUSE_S_MAX
+                return True
+            settled = None if running else processes
+            if now > attempt + RETRY_EVERY_S and any(_is_forking(pid) for pid in running):
+                self.end("")
+                attempt = now
+                time.sleep(0.05)
+            for pid in running:
+                kill(pid, _signal.SIGSTOP)
+                if pid not in self._stopped:
+                    self._stopped.append(pid)
+            if running:
+                time.sleep(0.002)
+        self.end(f"the app did not pause within {SETTLE_S_MAX:g} s")
+        return False
+
+    def end(self, problem: str) -> None:
+        """Continue the processes, children first, so that no shell finds its job stopped."""
+        for pid in reversed(self._stopped):
+            kill(pid, _signal.SIGCONT)
+        self._stopped, self._until, self.problem = [], 0.0, problem
+
+    def interrupt(self, problem: str) -> None:
+        if self._until:
+            self.end(problem)
+
+    def wait_s(self) -> float | None:
+        return self._until - time.monotonic() if self._until else None
+
+    def check(self) -> None:
+        if self._until and time.monotonic() >= self._until:
+            self.end(f"copying the changed files took longer than the longest pause, {PAUSE_S_MAX:g} s")
+
+
+def _is_running(pid: int) -> bool:
+    """Return whether any thread of a process is neither stopped nor dead."""
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return False
+    states = (read_file(f"/proc/{pid}/task/{each}/stat").rpartition(b")")[2].split()[:1] for each in threads)
+    return any(state and state[0] not in (b"T", b"t", b"Z", b"X") for state in states)
+
+
+def _is_forking(pid: int) -> bool:
+    """Return whether a process may be waiting for a child that has not called `exec` yet."""
+    own = read_file(f"/proc/{pid}/cmdline")
+    return any(read_file(f"/proc/{child}/cmdline") == own for child in descendants(pid))

@@ -9,6 +9,7 @@ from consensus.groups.service import Groups
 from daemon.apps.domains.service import Domains
 from daemon.apps.packages.locks import Locks
 from daemon.apps.ports.service import PublishedPorts
+from daemon.apps.volumes.service import VolumeService
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.cluster.core import NodeCore
 from daemon.cluster.discovery.address_book import AddressBook
@@ -71,6 +72,7 @@ class Services(NodeCore):
     ingress: Ingress
     connector: ServiceConnector
     ports: PublishedPorts
+    volumes: VolumeService
     domains: Domains
     files: Files
     versions: Versions

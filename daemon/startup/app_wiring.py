@@ -19,6 +19,7 @@ from daemon.apps.packages.channel import Channel
 from daemon.apps.packages.locks import FETCH_LOCK, Locks
 from daemon.apps.packages.source import package_source
 from daemon.apps.ports.service import PublishedPorts
+from daemon.apps.volumes.service import VolumeService
 from daemon.backup.schedule.service import BackupScheduler
 from daemon.base.clock import wall_ms
 from daemon.cluster.core import NodeCore
@@ -248,7 +249,7 @@ class AppServices:
         self._app_databases = AppDatabases(
             mesh.ledger, mesh.secrets, mesh.home.sql_socket, here(mesh.listeners.addresses["sql"])
         )
-        channel = Channel(folders_under(mesh.home.root).packages, mesh.config.network.package_mirror)
+        channel = self._channel = Channel(folders_under(mesh.home.root).packages, mesh.config.network.package_mirror)
         self._locks = Locks(mesh.ledger, channel, lambda node_id: permitted_replicas(mesh.ledger.state, node_id))
         mesh.server.register(FETCH_LOCK, self._locks.serve)
         self._runner = self._make_runner(channel)
@@ -309,6 +310,7 @@ class AppServices:
             rng=mesh.rng,
             wait_idle=self._local.wait_idle,
             packages=package_source(lambda: (channel, self._locks.for_plan)),
+            volumes=lambda: self._volumes,
         )
 
     def _make_ingress(self) -> None:
@@ -457,6 +459,7 @@ class AppServices:
         )
         self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
         self._ports = PublishedPorts(core, server, self._connector, self._private_ports)
+        self._volumes: VolumeService = VolumeService(core, self._runner, storage.files, self._channel, server)
         self._keeper = Keeper(core, self._sleep)
         self._shards = Shards(core, mesh.store, self._shard_calls)
         self._exports = Exports(core, self._read_sample, server)
@@ -480,6 +483,7 @@ class AppServices:
 
     def _start_features(self) -> None:
         tasks = self._mesh.tasks
+        tasks.start("volumes", self._volumes.run)
         tasks.start("sleep", self._sleep.run)
         tasks.start("keeper", self._keeper.run)
         tasks.start("export", self._exports.run)
@@ -512,6 +516,7 @@ class AppServices:
             ingress=self._ingress,
             connector=self._connector,
             ports=self._ports,
+            volumes=self._volumes,
             domains=self._domains,
             files=self._storage.files,
             chunks=self._storage.chunks,

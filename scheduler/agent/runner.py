@@ -254,7 +254,7 @@ class Runner:
         return self._around
 
     def _entitled(self) -> float:
-        """Return when the lease was last confirmed. A node that is marked out renews nothing: the leader is counting."""
+        """Return when the lease was last confirmed. A node that is marked out renews nothing."""
         return 0.0 if self._ledger is not None and self._me in self._ledger.state.outs else self._entitlement.since()
 
     def _ports_given(self) -> set[int]:

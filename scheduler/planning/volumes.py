@@ -99,7 +99,9 @@ def choose_target(
         elif room.member.status is not MemberStatus.REMOVED:
             refusals.append((room.member.name, reason))
     if not able:
-        return Unplaced(tuple(refusals) or ((view.name_of(record.node), "is the only node"),) * (record is not None))
+        return Unplaced(
+            tuple(refusals or ([] if record is None else [(view.name_of(record.node), "is the only node")]))
+        )
     return place(landscape, wish, prefer=able)
 
 

@@ -1,0 +1,182 @@
+"""Runs a driver for each app that has volumes on this node, and deletes what the cluster state has given up."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from math import inf
+from pathlib import Path
+
+import trio
+
+from consensus.ledger.volume_records import Leftover, Reason, Tidied
+from daemon.apps.packages.channel import Channel
+from daemon.apps.volumes.context import VolumeContext
+from daemon.apps.volumes.driver import AppDriver
+from daemon.apps.volumes.programs import Programs
+from daemon.apps.volumes.repositories import Repositories
+from daemon.cluster.core import NodeCore
+from mesh.backoff import Backoff
+from mesh.errors import FailedError, FreecloudError, MissingError, UnavailableError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.agent.replica_files import volume_user
+from scheduler.agent.runner import Runner
+from scheduler.volumes import links
+from scheduler.volumes.attachments import Attachments, VolumeRun
+from scheduler.volumes.folders import apps_in
+from scheduler.volumes.tools.tools import Job, VolumeTools
+from storage.objects.service import Files
+
+EXPORTS_MAX = 4
+OLD_UPLOADS_EVERY_S = 6 * 3600.0
+
+
+def make_node(core: NodeCore, runner: Runner, files: Files, channel: Channel) -> VolumeNode:
+    runtime, sandbox = runner.context.runtime, runner.context.sandbox
+    attachments = Attachments(
+        core.identity.node_id, core.home.volumes, core.ledger, runtime, sandbox, core.pulse.reader
+    )
+    tools = VolumeTools(runtime, sandbox, runner.context.allowance, Programs(channel, core.events.add))
+    return VolumeNode(VolumeContext(core, runner, sandbox, attachments, tools, Repositories(files), trio.Lock()))
+
+
+class VolumeNode:
+    """This node's share of the work on volumes."""
+
+    def __init__(self, context: VolumeContext) -> None:
+        self.context = context
+        self._drivers: dict[str, AppDriver] = {}
+        self._exports = trio.Semaphore(EXPORTS_MAX)
+        self._deleted_uploads: set[str] = set()
+        self._uploads_at = -inf
+
+    async def run(self) -> None:
+        self._drivers = {}
+        wait = self.context.waiter()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_tidy)
+            while True:
+                wanted = self._apps_here()
+                for app in wanted - self._drivers.keys():
+                    self._drivers[app] = AppDriver(self.context, app)
+                    nursery.start_soon(self._drivers[app].run)
+                for app in self._drivers.keys() - wanted:
+                    self._drivers.pop(app).scope.cancel()
+                    self.context.attachments.blocked.pop(app, None)
+                await wait(inf)
+
+    def _apps_here(self) -> set[str]:
+        """Return the apps that have folders or runs here. A driver also stays until its last job has ended."""
+        context = self.context
+        known = {app for app, _, _ in context.core.ledger.state.volumes.folders_on(context.me)}
+        busy = {app for app, driver in self._drivers.items() if driver.snapshots.lock.locked()}
+        return known | busy | {app for app, runs in context.attachments.runs.items() if runs}
+
+    async def snapshot(self, app: str, reason: Reason) -> int:
+        record = await self.context.latest_record(app)
+        if record is None or record.node != self.context.me:
+            raise UnavailableError(f"the volumes of {app} have just left this node", hint="try again")
+        wait = self.context.waiter()
+        with trio.move_on_after(5):
+            while app not in self._drivers:
+                await wait(trio.current_time() + 0.1)
+        if app not in self._drivers:
+            raise UnavailableError(f"this node is not ready to take a snapshot of {app}", hint="try again")
+        try:
+            return await self._drivers[app].snapshots.take(reason)
+        except OSError as error:
+            raise FailedError(f"cannot take a snapshot of {app}", why=str(error)) from error
+
+    @asynccontextmanager
+    async def pack(self, app: str, name: str, folder: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a tar archive of a folder that was set aside."""
+        context, folders = self.context, self.context.attachments.folders(app)
+        await context.latest_record(app)
+        kept = {(each.app, each.name, each.folder) for each in self._leftovers() if each.is_kept}
+        if (app, name, folder) not in kept or not folders.content(name, folder).is_dir():
+            raise MissingError(f"this node has no folder {folder} of {app}/{name}")
+        job, content = Job(volume_user(app), folders.jobs / secrets.token_hex(4)), folders.content(name, folder)
+        async with self._exports:
+            await context.attachments.stop(app, partial(_uses, content))
+            await trio.to_thread.run_sync(folders.prepare)
+            await trio.to_thread.run_sync(links.give_volume, content, context.sandbox.owner_of(job.user))
+            try:
+                async with context.tools.pack(job, content) as archive:
+                    yield archive
+            finally:
+                with trio.CancelScope(shield=True):
+                    await trio.to_thread.run_sync(remove_tree, job.folder)
+
+    def _leftovers(self) -> list[Leftover]:
+        return [each for each in self.context.core.ledger.state.volumes.leftovers if each.node == self.context.me]
+
+    async def _keep_tidy(self) -> None:
+        wait, backoff, is_checked, problem = self.context.waiter(), Backoff(1.0, 300.0), False, ""
+        while True:
+            try:
+                if not is_checked:
+                    await self._report_unknown()
+                    is_checked = True
+                await self._delete_leftovers()
+                if self.context.core.ledger.is_leader:
+                    await self._delete_stored()
+            except (FreecloudError, OSError) as error:
+                if not isinstance(error, UnavailableError) and str(error) != problem:
+                    problem = str(error)
+                    self.context.core.events.add("volume.failed", f"cannot delete the remains of a volume: {error}")
+                await trio.sleep(backoff.failed(0.0))
+            else:
+                backoff = Backoff(1.0, 300.0)
+                await wait(inf)
+
+    async def _report_unknown(self) -> None:
+        """Set aside the folders that the cluster state does not know, as after a forced recovery of the mesh."""
+        context, attachments = self.context, self.context.attachments
+        for app in await trio.to_thread.run_sync(apps_in, context.core.home.volumes):
+            await context.latest_record(app)
+            async with attachments.locks[app]:
+                present = await trio.to_thread.run_sync(attachments.folders(app).contents)
+                known = context.core.ledger.state.volumes.folders_on(context.me)
+                found = [
+                    Leftover(app, context.me, *each, is_kept=True) for each in present if (app, *each) not in known
+                ]
+            if found:
+                await context.propose(Tidied(found=tuple(found)))
+
+    async def _delete_leftovers(self) -> None:
+        attachments = self.context.attachments
+        for leftover in (each for each in self._leftovers() if not each.is_kept):
+            app, folders = leftover.app, attachments.folders(leftover.app)
+            content = folders.content(leftover.name, leftover.folder)
+            await attachments.stop(app, partial(_uses, content))
+            async with self._drivers[app].snapshots.lock if app in self._drivers else trio.Lock():
+                if not await trio.to_thread.run_sync(folders.delete, leftover.name, leftover.folder):
+                    raise FailedError(f"cannot delete {content}")
+                await self.context.propose(Tidied(deleted=(leftover,)))
+                async with attachments.locks[app]:
+                    known = self.context.core.ledger.state.volumes.folders_on(self.context.me)
+                    if not await attachments.live(app) and not any(each[0] == app for each in known):
+                        await trio.to_thread.run_sync(folders.delete_if_unused)
+            self.context.core.pulse.beat()
+
+    async def _delete_stored(self) -> None:
+        """Delete the repositories of removed volumes, and the archives of imports that have ended."""
+        context, state = self.context, self.context.core.ledger.state.volumes
+        for repository in state.dead_repositories:
+            await context.repositories.delete(repository)
+            await context.propose(Tidied(repositories=(repository,)))
+        ended = {each.operation.upload for each in state.outcomes if each.operation.upload}
+        for upload in ended - self._deleted_uploads:
+            await context.repositories.delete_upload(upload)
+        self._deleted_uploads = ended
+        if ended and trio.current_time() >= self._uploads_at + OLD_UPLOADS_EVERY_S:
+            await context.repositories.delete_old_uploads(
+                {each.operation.upload for each in state.apps.values() if each.operation}
+            )
+            self._uploads_at = trio.current_time()
+
+
+def _uses(content: Path, run: VolumeRun) -> bool:
+    return content.name in run.folders

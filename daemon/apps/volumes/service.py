@@ -1,0 +1,149 @@
+"""The entry point to volumes for the replica runner and the API. It loads the rest when the mesh first has a volume."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from math import inf
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from consensus.ledger.volume_records import AppVolumes, Reason, SnapshotPart
+from daemon.apps.volumes.messages import (
+    PIECE_BYTES,
+    READ_FOLDER,
+    TAKE_SNAPSHOT,
+    Piece,
+    ReadFolder,
+    SnapshotTaken,
+    TakeSnapshot,
+)
+from daemon.base.clock import deadline_in
+from mesh.errors import MissingError, ProtocolError
+
+if TYPE_CHECKING:
+    from daemon.apps.packages.channel import Channel
+    from daemon.apps.volumes.node import VolumeNode
+    from daemon.cluster.core import NodeCore
+    from mesh.names import NodeId
+    from mesh.rpc.server import Caller, RpcServer
+    from scheduler.agent.context import RunRole
+    from scheduler.agent.runner import Runner
+    from scheduler.runtimes.messages import ReplicaPlan
+    from scheduler.runtimes.runtime import Launch
+    from storage.objects.service import Files
+
+EXPORT_S = 24 * 3600.0
+
+
+class VolumeService:
+    """Attaches volumes to this node's runs, and takes and reads snapshots of any node's volumes."""
+
+    def __init__(self, core: NodeCore, runner: Runner, files: Files, channel: Channel, server: RpcServer) -> None:
+        self._core = core
+        self._runner = runner
+        self._files = files
+        self._channel = channel
+        self._loaded: VolumeNode | None = None
+        server.register(TAKE_SNAPSHOT, self._serve_snapshot)
+        server.register(READ_FOLDER, self._serve_folder)
+
+    @property
+    def _node(self) -> VolumeNode:
+        if self._loaded is None:
+            from daemon.apps.volumes.node import make_node
+
+            self._loaded = make_node(self._core, self._runner, self._files, self._channel)
+        return self._loaded
+
+    async def run(self) -> None:
+        """Wait until this node has work to do for a volume, and then do it until cancelled."""
+        core, wait = self._core, self._core.pulse.reader()
+        if not core.home.volumes.exists():
+            while self._loaded is None and not self._has_work():
+                await wait(inf)
+        await self._node.run()
+
+    def _has_work(self) -> bool:
+        state = self._core.ledger.state.volumes
+        has_garbage = bool(state.dead_repositories) or any(each.operation.upload for each in state.outcomes)
+        return bool(state.folders_on(self._core.identity.node_id)) or (has_garbage and self._core.ledger.is_leader)
+
+    def attach(
+        self,
+        plan: ReplicaPlan,
+        role: RunRole,
+        work: Path | None,
+        run_folder: Path,
+        run_id: str,
+        on_wait: Callable[[], None],
+    ) -> AbstractAsyncContextManager[Callable[[Launch], Launch]]:
+        """See `scheduler.agent.context.Volumes`."""
+        from scheduler.volumes.attachments import AttachRequest
+
+        return self._node.context.attachments.attach(AttachRequest(plan, role, work, run_folder, run_id, on_wait))
+
+    def was_paused(self, app: str, since: float) -> bool:
+        return self._loaded is not None and self._loaded.context.attachments.was_paused(app, since)
+
+    async def snapshot(self, app: str, reason: Reason, *, deadline: float) -> int:
+        """Have the volumes' node take a snapshot. Return its number, or 0 if no volume was to be saved."""
+        ledger, number = self._core.ledger, 0
+        if (record := ledger.state.volumes.apps.get(app)) is None:
+            raise MissingError(f"{app} has no volumes")
+        request = TakeSnapshot(app, reason.value)
+        async with self._core.peers.stream(record.node, TAKE_SNAPSHOT, request, deadline=deadline) as answers:
+            async for answer in answers:
+                number = answer.number
+        await ledger.read_barrier(deadline=min(deadline, deadline_in(15)))
+        return number
+
+    @asynccontextmanager
+    async def export(self, record: AppVolumes, part: SnapshotPart) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a tar archive of one volume in a snapshot."""
+        context = self._node.context
+        async with (
+            context.repositories.serve(record.repository) as repository,
+            context.tools.dump(repository, part.restic_id) as archive,
+        ):
+            yield archive
+
+    @asynccontextmanager
+    async def export_folder(
+        self, node: NodeId, app: str, name: str, folder: str
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a tar archive of a folder that a node has set aside."""
+        request = ReadFolder(app, name, folder)
+        async with self._core.peers.stream(node, READ_FOLDER, request, deadline=deadline_in(EXPORT_S)) as pieces:
+            yield _Contents(pieces)
+
+    async def put_upload(self, chunks: AsyncIterable[bytes]) -> str:
+        """Store an archive for an import, and return its id. The leader deletes it when the import has ended."""
+        return await self._node.context.repositories.put_upload(chunks)
+
+    async def delete_upload(self, upload_id: str) -> None:
+        await self._node.context.repositories.delete_upload(upload_id)
+
+    async def _serve_snapshot(self, caller: Caller, request: TakeSnapshot) -> AsyncIterator[SnapshotTaken]:
+        if request.reason not in (Reason.MANUAL.value, Reason.DEPLOY.value, Reason.BACKUP.value):
+            raise ProtocolError("invalid reason for a snapshot")
+        yield SnapshotTaken(await self._node.snapshot(request.app, Reason(request.reason)))
+
+    async def _serve_folder(self, caller: Caller, request: ReadFolder) -> AsyncIterator[Piece]:
+        async with self._node.pack(request.app, request.name, request.folder) as archive:
+            async for chunk in archive:
+                for at in range(0, len(chunk), PIECE_BYTES):
+                    yield Piece(bytes(chunk[at : at + PIECE_BYTES]))
+
+
+class _Contents:
+    """Iterates over the bytes of a stream of pieces."""
+
+    def __init__(self, pieces: AsyncIterator[Piece]) -> None:
+        self._pieces = pieces
+
+    def __aiter__(self) -> _Contents:
+        return self
+
+    async def __anext__(self) -> bytes:
+        return (await anext(self._pieces)).content

@@ -1,0 +1,165 @@
+"""Takes the snapshots of one app's volumes on their node, on a schedule or on request, and prunes the repository."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from math import inf
+
+import trio
+
+from consensus.ledger.volume_records import AppVolumes, Phase, Reason, RecordSnapshot, SnapshotPart, Volume
+from daemon.apps.volumes.context import VolumeContext
+from daemon.base.clock import wall_ms
+from mesh.backoff import delay_s
+from mesh.errors import ConflictError, FreecloudError
+from scheduler.agent.replica_files import volume_user
+from scheduler.volumes import links
+from scheduler.volumes.attachments import missing_folder
+from scheduler.volumes.repository import Repository
+from scheduler.volumes.steps import UNNAMED, may_save, snapshot_interval_s, volumes_to_save
+from scheduler.volumes.tools.tools import Job, Source
+
+FIRST_AFTER_S = 10.0
+"""New content is saved after this time, when the app has created its files."""
+
+RETRY_S = 30.0
+PRUNE_EVERY = 16
+"""Snapshots."""
+
+
+class Snapshots:
+    """Runs the jobs that change one app's repository, one at a time."""
+
+    def __init__(self, context: VolumeContext, app: str) -> None:
+        self._context = context
+        self._app = app
+        self._folders = context.attachments.folders(app)
+        self.job = Job(volume_user(app), self._folders.jobs / "work")
+        self.lock = trio.Lock()
+        """Held while `job` is in use."""
+        self.problem = ""
+        self._began = trio.current_time()
+        self._tried_at = -inf
+        self._failures = 0
+        self._unsaved: dict[str, float] = {}  # when each folder that has no snapshot yet was first seen
+        self._may_prune = False
+
+    def due_at(self, record: AppVolumes) -> float:
+        """Return the time of the next scheduled snapshot."""
+        specs, now = self._context.specs(self._app), trio.current_time()
+        volumes = volumes_to_save(record, specs, Reason.SCHEDULE)
+        if not volumes:
+            return inf
+        interval_s = snapshot_interval_s(volumes, specs)
+        if self._failures:
+            return self._tried_at + delay_s(RETRY_S, self._failures - 1, interval_s)
+        self._unsaved = {each.folder: self._unsaved.get(each.folder, now) for each in volumes if not each.saved_ms}
+        if self._unsaved:
+            return min(self._unsaved.values()) + FIRST_AFTER_S
+        if self._tried_at > -inf:
+            return self._tried_at + interval_s
+        left_s = interval_s - (wall_ms() - min(each.saved_ms for each in volumes)) / 1000
+        return min(now + left_s, self._began + interval_s)  # the leader's clock may be ahead
+
+    async def take(self, reason: Reason, step: tuple[str, Phase] = ("", Phase.SAVING)) -> int:
+        """Take a snapshot and return its number, or 0 if no volume is to be saved.
+
+        Args:
+            step: The operation and the phase that this snapshot completes.
+        """
+        async with self.lock:
+            try:
+                number = await self._take(reason, step)
+            except (FreecloudError, OSError) as error:
+                self._tried_at, self._failures = trio.current_time(), self._failures + 1
+                if not isinstance(error, ConflictError):
+                    self.problem = f"the last snapshot failed: {error}"
+                raise
+            if reason is not Reason.RESTORE:  # which may leave volumes out
+                self._tried_at, self._failures, self.problem = trio.current_time(), 0, ""
+            self._may_prune = True
+            self._context.core.pulse.beat()
+            return number
+
+    def forget_failures(self) -> None:
+        self._failures, self.problem = 0, ""
+
+    async def _take(self, reason: Reason, step: tuple[str, Phase]) -> int:
+        context, app = self._context, self._app
+        record, specs = await self._own_record(), context.specs(app)
+        volumes = await trio.to_thread.run_sync(self._present, volumes_to_save(record, specs, reason), reason)
+        if not volumes and not step[0]:
+            return 0
+        sources = [self._source(record, each, specs.get(each.name, UNNAMED).pause) for each in volumes]
+        read_at = trio.current_time()
+
+        @asynccontextmanager
+        async def paused() -> AsyncIterator[None]:
+            nonlocal read_at
+            async with context.attachments.paused(app):
+                read_at = trio.current_time()
+                yield
+
+        parts: tuple[SnapshotPart, ...] = ()
+        if sources:
+            async with self._repository(record) as repository:
+                saved = await context.tools.save(self.job, sources, repository, paused)
+            parts = tuple(SnapshotPart(name, each.snapshot, each.size_bytes) for name, each in sorted(saved.items()))
+        age_ms = round((trio.current_time() - read_at) * 1000)
+        return int(
+            await context.propose(RecordSnapshot(app, record.repository, record.epoch, reason, parts, age_ms, *step))
+        )
+
+    def _present(self, volumes: list[Volume], reason: Reason) -> list[Volume]:
+        """Check the folders. Only a restore accepts a missing one, because it is the cure."""
+        self._folders.prepare()
+        present = [each for each in volumes if self._folders.content(each.name, each.folder).is_dir()]
+        if reason is not Reason.RESTORE and (missing := [each for each in volumes if each not in present]):
+            raise missing_folder(self._app, missing[0].name)
+        for each in present:
+            links.give_volume(
+                self._folders.content(each.name, each.folder), self._context.sandbox.owner_of(self.job.user)
+            )
+        return present
+
+    def _source(self, record: AppVolumes, volume: Volume, pause: bool) -> Source:
+        parent, place = record.latest(volume.name), (volume.name, volume.folder)
+        folder, state = self._folders.content(*place), self._folders.state(*place)
+        return Source(volume.name, folder, state, pause, "" if parent is None else parent.restic_id)
+
+    async def prune(self) -> None:
+        """Delete expired snapshots from the repository, if enough have been taken or a volume was removed.
+
+        It runs only after a snapshot was recorded, so no earlier one can still be on its way into the cluster state.
+        """
+        if not self._may_prune:
+            return
+        async with self.lock:
+            self._may_prune = False
+            record = await self._own_record()
+            number, *names = (await trio.to_thread.run_sync(self._folders.read_note, ".pruned")).split() or ["1"]
+            now = [volume.name for volume in record.volumes]
+            if record.next_snapshot >= int(number) + PRUNE_EVERY or not {*names} <= {*now}:
+                keep = {part.restic_id for snapshot in record.snapshots for part in snapshot.parts}
+                async with self._repository(record) as repository:
+                    await self._context.tools.prune(self.job, repository, keep)
+                number = str(record.next_snapshot)
+            elif names == now:
+                return
+            await trio.to_thread.run_sync(self._folders.write_note, ".pruned", " ".join([number, *now]))
+
+    def _repository(self, record: AppVolumes) -> AbstractAsyncContextManager[Repository]:
+        return self._context.repositories.serve(record.repository, check_write=partial(self._check_write, record))
+
+    async def _check_write(self, before: AppVolumes) -> None:
+        record = await self._own_record()
+        if (record.repository, record.epoch) != (before.repository, before.epoch):
+            raise ConflictError(f"the volumes of {self._app} were replaced meanwhile", hint="try again")
+
+    async def _own_record(self) -> AppVolumes:
+        record = await self._context.latest_record(self._app)
+        if record is None or not may_save(record, self._context.me):
+            raise ConflictError(f"the volumes of {self._app} are being moved or replaced", hint="try again")
+        return record

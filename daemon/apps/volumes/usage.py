@@ -1,0 +1,99 @@
+"""Measures one app's volumes on their node, and reports their size and problems to the cluster state."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+
+import trio
+
+from consensus.ledger.ledger_volumes import TEXT_CHARACTERS_MAX
+from consensus.ledger.volume_records import AppVolumes, ReportVolumes
+from daemon.apps.volumes.context import VolumeContext
+from daemon.apps.volumes.snapshots import Snapshots
+from mesh.errors import ConflictError, OutcomeUnknown, UnavailableError
+from mesh.loop.sleep import beat
+from scheduler.agent.disk_watch import WALK_SHARE_MAX, measure
+from scheduler.manifest.manifest import show_size
+from scheduler.volumes.attachments import VolumeRun, missing_folder
+from scheduler.volumes.steps import UNNAMED
+
+MEASURE_EVERY_S = 5.0
+CHANGE_SHARE = 0.05
+"""A smaller change of a volume's size is not worth a Raft entry."""
+
+
+class Usage:
+    """Watches the size of an app's volumes. It blocks an app that is over its `size` while the disk is nearly full."""
+
+    def __init__(self, context: VolumeContext, app: str, snapshots: Snapshots) -> None:
+        self._context = context
+        self._app = app
+        self._snapshots = snapshots
+        self._used: dict[str, int] = {}
+        self._problems: list[str] = []
+
+    async def run(self) -> None:
+        context, due_at, epoch = self._context, -inf, 0
+        while True:
+            record, now = context.record(self._app), trio.current_time()
+            if record is None or record.node != context.me:
+                context.attachments.blocked.pop(self._app, None)
+            else:
+                if record.epoch != epoch and epoch:
+                    self._snapshots.forget_failures()
+                if now >= due_at or record.epoch != epoch:
+                    runs = list(context.attachments.runs.get(self._app, {}).values())
+                    self._used, self._problems = await trio.to_thread.run_sync(self._measure, record, runs)
+                    wait_s = max(MEASURE_EVERY_S, (trio.current_time() - now) / WALK_SHARE_MAX)
+                    due_at, epoch = now + (1.0 if context.core.headroom.is_disk_full() else wait_s), record.epoch
+                self._block_if_full()
+                await self._report(record)
+            await beat()
+
+    def _measure(self, record: AppVolumes, runs: list[VolumeRun]) -> tuple[dict[str, int], list[str]]:
+        folders, used, problems = self._context.attachments.folders(self._app), {}, []
+        for volume in record.volumes:
+            if (content := folders.content(volume.name, volume.folder)).is_dir():
+                used[volume.name] = measure((content,), sys.maxsize)[0]
+            else:
+                problems.append(str(missing_folder(self._app, volume.name)))
+        for link in (Path(link) for run in runs if run.role == "replica" for link in run.links):
+            with suppress(OSError):  # the replica has ended
+                if not link.is_symlink() and link.exists():
+                    hint = "put it in a folder, and make that folder the volume"
+                    problems.append(
+                        f"the app replaced the link {link.name}, so what it writes there is not kept ({hint})"
+                    )
+        return used, problems
+
+    def _block_if_full(self) -> None:
+        blocked = self._context.attachments.blocked
+        named = self._context.specs(self._app) if self._context.core.headroom.is_disk_full() else {}
+        over = [name for name, used in self._used.items() if name in named and used > named[name].size_bytes]
+        if not over:
+            blocked.pop(self._app, None)
+        elif self._app not in blocked:
+            size = show_size(named[over[0]].size_bytes)
+            blocked[self._app] = (
+                f"stopped: volume {over[0]} exceeds its size of {size}, and the node's disk is nearly full"
+            )
+            self._context.core.pulse.beat()
+
+    async def _report(self, record: AppVolumes) -> None:
+        blocked = self._context.attachments.blocked.get(self._app, "")
+        problem = "; ".join(filter(None, (blocked, *(self._problems or [self._snapshots.problem]))))
+        if problem[:TEXT_CHARACTERS_MAX] != record.problem or any(
+            self._differs(each.name, each.used_bytes) for each in record.volumes
+        ):
+            with suppress(ConflictError, UnavailableError, OutcomeUnknown):  # the next round reports it
+                await self._context.propose(ReportVolumes(self._app, record.epoch, tuple(self._used.items()), problem))
+
+    def _differs(self, name: str, reported: int) -> bool:
+        used = self._used.get(name, reported)
+        if used == reported:
+            return False
+        size_bytes = self._context.specs(self._app).get(name, UNNAMED).size_bytes
+        return abs(used - reported) > CHANGE_SHARE * reported or (used > size_bytes) != (reported > size_bytes)

@@ -1,0 +1,106 @@
+"""Puts volumes into a replica's folder as symbolic links, and gives a new volume its first files. It blocks.
+
+The source and the app decide what is in that folder, so no link in it is followed.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path, PurePosixPath
+
+from mesh.errors import FailedError
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.builds.trees import copy_tree
+from scheduler.manifest.manifest import VolumeSpec
+from scheduler.runtimes.messages import BUILD_FAILED
+from scheduler.volumes.folders import sync_path
+
+
+def create_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) -> None:
+    """Create a volume's folder with what the source has at its path. Nothing may be running in `work`."""
+    with _checked_path(work, spec, content.parent, owner) as place, ExitStack() as undo:
+        undo.callback(remove_tree, content)
+        if place.is_dir() and not place.is_symlink():
+            copy_tree(place, content, owner)
+        else:
+            content.mkdir(mode=0o700)
+            if place.is_file() and not place.is_symlink():
+                shutil.copy2(place, content / place.name)
+        give_volume(content, owner)
+        for folder, _, names in os.walk(content):
+            for path in (Path(folder), *(Path(folder) / name for name in names)):
+                if not path.is_symlink():
+                    sync_path(path)
+        sync_path(content.parent)
+        undo.pop_all()
+
+
+def link_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) -> None:
+    """Make the volume's path in `work` a link to its content. What was at that path is moved out of the app's sight."""
+    with _checked_path(work, spec, content.parent, owner) as place:
+        target = content / place.name if spec.is_file else content
+        if place.is_symlink():
+            if place.readlink() == target:
+                return
+            place.unlink()
+        elif place.exists():
+            hidden = work.with_name(f"hidden-{spec.name}")
+            remove_tree(hidden)
+            hidden.mkdir(mode=0o700)
+            place.rename(hidden / place.name)
+        place.symlink_to(target)
+
+
+def give_volume(content: Path, owner: int | None) -> None:
+    """Give a volume to the app's user, which changes with the sandbox level. The folder itself is changed last."""
+    wanted = os.getuid() if owner is None else owner
+    if content.lstat().st_uid != wanted:
+        for folder, folders, files in os.walk(content):
+            for name in (*folders, *files):
+                os.chown(Path(folder) / name, wanted, wanted, follow_symlinks=False)
+        os.chown(content, wanted, wanted, follow_symlinks=False)
+
+
+@contextmanager
+def _checked_path(work: Path, spec: VolumeSpec, volumes: Path, owner: int | None) -> Iterator[Path]:
+    """Yield the volume's path in `work`, after creating its parents. It leads through a descriptor of the last one.
+
+    Raises:
+        FailedError: The path leads through a link, or the source has the wrong kind of file there.
+    """
+    path = PurePosixPath(spec.path)
+    with ExitStack() as descriptors:
+
+        def opened(folder: Path) -> Path:
+            descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+            descriptors.callback(os.close, descriptor)
+            return Path(f"/proc/self/fd/{descriptor}")
+
+        folder = opened(work)
+        for parent in reversed(path.parents[:-1]):
+            place = folder / parent.name
+            if place.is_symlink():
+                raise _unusable(spec, f"{parent} is a symbolic link", "remove the link, or change the path")
+            if place.exists() and not place.is_dir():
+                raise _unusable(spec, f"{parent} is not a folder", "")
+            is_new = not place.exists()
+            place.mkdir(exist_ok=True)
+            folder = opened(place)
+            if is_new and owner is not None:
+                os.chown(folder, owner, owner)
+        place = folder / path.name
+        if place.is_symlink():
+            if not place.readlink().is_relative_to(volumes):
+                raise _unusable(spec, f"{path} is a symbolic link", "remove the link, or change the path")
+        elif place.exists() and spec.is_file and not place.is_file():
+            raise _unusable(spec, f"{path} is not a file", "use `path` for a folder")
+        elif place.exists() and not spec.is_file and not place.is_dir():
+            raise _unusable(spec, f"{path} is not a folder", "use `file` for a file")
+        yield place
+
+
+def _unusable(spec: VolumeSpec, why: str, hint: str) -> FailedError:
+    return FailedError(f"cannot attach volume {spec.name}", why=why, hint=hint, code=BUILD_FAILED)

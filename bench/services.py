@@ -1,0 +1,97 @@
+"""Valkey's requests per second through `uses`, on the same and on another node, beside a direct connection.
+
+Valkey comes from conda-forge and runs as a service, without persistence. `valkey-benchmark` sends GET requests on 50
+connections without pipelining. It runs in a replica of an app that uses the service, on each of two nodes in network
+namespaces. The direct connection is the same program outside any sandbox, on the replica's own port. `--count` is the
+number of runs of each.
+"""
+
+from __future__ import annotations
+
+import csv
+import subprocess
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from bench.harness import Claim, Figure, Peer, Run, alternate, main
+from bench.meshes import deploy, scratch, unmeasured
+from bench.samples import NotMeasuredError, is_scattered, median
+from tests.e2e.cluster import Daemon
+from tests.e2e.internet import Internet, Node, internet, missing
+from tests.e2e.offline_packages import conda_mirror
+
+REQUESTS = {"near": "100000", "far": "25000"}
+SAME_NODE_SHARE = 0.7
+MESH_PORT = 6700
+BENCHMARK = ("valkey-benchmark", "-t", "get", "-c", "50", "--csv", "-n")
+
+COMMON = "packages: [valkey-server]\nresources: {cpu: 1, memory: 128Mi}\n"
+SERVER = "kind: service\nport: 6379\ncommand: valkey-server --bind 127.0.0.1 --port $PORT --save ''\n"
+CLIENT = "kind: worker\nuses: [valkey]\ncommand: sleep infinity\n"
+
+
+def measure(run: Run) -> None:
+    if why := missing():
+        raise NotMeasuredError(why)
+    with scratch() as folder, unmeasured(), internet(folder) as net:
+        near, far = _start(net, conda_mirror(folder / "conda", "valkey-server"))
+        _deploy(near, "valkey", SERVER)
+        _deploy(near, "near", CLIENT)
+        _deploy(far, "far", CLIENT)
+        run.note("measuring")
+        sides = [partial(_direct, near), partial(_as_app, near), partial(_as_app, far)]
+        direct, same, other = alternate(run.count, sides)
+    peer = Peer("a direct connection", median(direct))
+    for name, rates, share in (("on the same node", same, SAME_NODE_SHARE), ("on another node", other, None)):
+        target = None if share is None else share * median(direct)
+        basis, scattered = f"median of {len(rates)}", is_scattered(rates)
+        run.figure(Figure(f"GET {name}", median(rates), "requests/s", basis, target, peer, scattered, at_least=True))
+
+
+def _start(net: Internet, variables: dict[str, str]) -> list[Node]:
+    nodes: list[Node] = []
+    for name in ("near", "far"):
+        node = net.node(net.machine("open"), name)
+        node.environment |= variables
+        flags = ("--listen", f"{node.machine.address}:{MESH_PORT}", "--label", f"side={name}")
+        done = node.join(net.cluster.token(), *flags) if nodes else node.up(*flags)
+        assert done.status == 0, done.err
+        nodes.append(node)
+    net.cluster.settle()
+    return nodes
+
+
+def _deploy(node: Daemon, name: str, lines: str) -> None:
+    manifest = node.home.parent / f"source-{name}" / "app.yaml"
+    manifest.parent.mkdir()
+    manifest.write_text(f"name: {name}\nconstraints: {{side: {node.name}}}\n{COMMON}{lines}")
+    deploy(node, manifest)
+
+
+def _as_app(node: Daemon) -> float:
+    words = (*BENCHMARK, REQUESTS[node.name], "-h", "valkey", "-p", "6379")
+    done = node.run("apps", "exec", node.name, "-n", "--", *words)
+    assert done.status == 0, done.err
+    return _rate(done.out.splitlines())
+
+
+def _direct(node: Daemon) -> float:
+    port = node.run("apps", "exec", "valkey", "-n", "--", "printenv", "PORT").out.strip()
+    program = next(Path(node.home, "packages").glob(f"*/bin/{BENCHMARK[0]}"))
+    words = [*node.prefix, str(program), *BENCHMARK[1:], REQUESTS[node.name], "-h", "127.0.0.1", "-p", port]
+    return _rate(subprocess.run(words, check=True, capture_output=True, text=True, timeout=120).stdout.splitlines())
+
+
+def _rate(lines: Sequence[str]) -> float:
+    rates = [float(row[1]) for row in csv.reader(lines) if row[:1] == ["GET"]]
+    if not rates:
+        raise NotMeasuredError(f"valkey-benchmark printed no result: {lines[-3:]}")
+    return rates[0]
+
+
+CLAIM = Claim("services", __doc__, measure, smoke=3, full=7, realtime=False)
+
+if __name__ == "__main__":
+    sys.exit(main(CLAIM))

@@ -6,6 +6,7 @@ import trio
 
 from consensus.ledger.records import ReleaseState
 from daemon.api.apps.deploys import follow_release
+from daemon.api.apps.published import port_documents
 from daemon.api.apps.restarts import follow_restart
 from daemon.api.apps.rollouts import deploy_line
 from daemon.api.operations import Call
@@ -60,6 +61,8 @@ async def follow_start(call: Call, name: str, is_changed: bool, emit: Emit[Deplo
             last = deploy_line(name, release, text, "healthy", urls=app["urls"])
             if "service" in app:
                 last["service"] = app["service"]
+            if published := port_documents(call.services, call.services.ports, name):
+                last["published"] = published
             await emit(last)
         elif line["outcome"] == "stalled":
             await emit(deploy_line(name, release, f"{text}; see `freecloud apps why {name}`", "failed"))

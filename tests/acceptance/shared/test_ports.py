@@ -112,6 +112,20 @@ def test_a_client_that_breaks_the_protocol_gets_an_error(other, messages):
         assert '"code": "usage"' in reply
 
 
+@pytest.mark.soak
+def test_a_proxy_outlives_a_restart_of_the_replica(other):
+    with proxy(other, "echo", "0:7") as opened, connect(opened["address"]) as connection:
+        connection.sendall(b"a")
+        assert connection.recv(1) == b"a"
+        assert other.run("apps", "restart", "echo").status == 0
+        assert connection.recv(1) == b""
+        with pytest.raises(ConnectionError):
+            for _ in range(10_000):
+                connection.sendall(bytes(10_000))
+        assert exchange(opened["address"], b"") == b"bye"
+    assert "lost the connection to a replica of echo" in opened["err"]
+
+
 def test_stopping_the_app_closes_its_port_and_connections(other):
     with connect(ADDRESS) as connection:
         connection.sendall(b"a")

@@ -76,6 +76,7 @@ SUBJECTS: dict[str, Ask] = {
     "domain": _names("/v1/domains", "domains"),
     "node": _names("/v1/nodes", "nodes"),
     "remote": _names("/v1/remotes", "remotes"),
+    "volume": _names("/v1/volumes", "volumes", "app"),
     "secret": _names("/v1/secrets", "secrets"),
     "vault entry": _names("/v1/vault?stale=1", "entries"),
     "API token": _names("/v1/tokens", "tokens", "id"),

@@ -34,6 +34,7 @@ from daemon.documents import (
     telemetry,
     uploads,
     vault,
+    volumes,
 )
 from daemon.documents.nodes import Node
 
@@ -123,6 +124,16 @@ class Downloaded(TypedDict):
 
     key: str  # object key
     path: str  # local path
+
+
+class VolumeExported(TypedDict):
+    """A volume that was saved as a tar archive."""
+
+    app: str  # app name
+    name: str  # volume name
+    snapshot: int | None  # number of the snapshot; null for a set-aside folder
+    path: str  # local path
+    size_bytes: int  # size of the archive
 
 
 class ObjectContent(TypedDict):
@@ -288,6 +299,16 @@ PRINTED: dict[str, Any] = {
     "apps remove": apps.AppRemoved,
     "apps remove --provider": apps.SiteRemoved,
     "apps exec": apps.ExecLine,
+    "volumes list": volumes.Volumes,
+    "volumes snapshots": volumes.VolumeSnapshots,
+    "volumes snapshot": volumes.VolumeProgress,
+    "volumes restore": volumes.VolumeProgress,
+    "volumes export": VolumeExported,
+    "volumes import": volumes.VolumeProgress,
+    "volumes move": volumes.VolumeProgress,
+    "volumes cancel": volumes.VolumeOperation,
+    "volumes recover": volumes.VolumeProgress,
+    "volumes rm": volumes.VolumesRemoved,
     "telemetry add": telemetry.DestinationChanged,
     "telemetry list": telemetry.Destinations,
     "telemetry test": telemetry.ExportTests,

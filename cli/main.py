@@ -27,6 +27,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "init": ("cli.commands.init", "write an app.yaml for the app in this folder"),
     "deploy": ("cli.commands.deploy", "deploy the app in this folder"),
     "apps": ("cli.commands.apps", "manage deployed apps"),
+    "volumes": ("cli.volumes.commands", "manage the volumes of apps and their snapshots"),
     "domains": ("cli.commands.domains", "manage the domains of apps and their certificates"),
     "proxy": ("cli.commands.proxy", "open a port on this machine that leads to an app"),
     "storage": ("cli.storage.commands", "manage files and buckets"),
@@ -97,7 +98,9 @@ def _guarded(arguments: list[str]) -> int:
 
 def _explained(error: FreecloudError) -> FreecloudError:
     """Name the cause if the node is too old to have the routes that a command needs."""
-    new_routes = r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads)\b|nodes/[^/]+/wake$|apps/[^/]+/removal$)"
+    new_routes = (
+        r" at /v1/((vault|telemetry|remotes|s3|public|cdn|uploads|volumes)\b|nodes/[^/]+/wake$|apps/[^/]+/removal$)"
+    )
     if error.stable_code == "not-found" and re.search(new_routes, error.what):
         hint = "upgrade freecloud on that node and restart its daemon"
         return UpgradeNeeded("the node's version does not have this command", hint=hint)

@@ -147,12 +147,31 @@ class Client:
         Raises:
             FreecloudError: Also if the file cannot be read or changes; the daemon then stores nothing.
         """
-        size_bytes, pieces = body_of(content, on_sent)
-        framing = {"Transfer-Encoding": "chunked"} if size_bytes is None else {"Content-Length": str(size_bytes)}
-        headers = {**(headers or {}), "Content-Type": kind, **framing}
-        connection, response = self._request(method, path, pieces, headers, timeout)
+        connection, response = self._send(
+            method, path, content, {**(headers or {}), "Content-Type": kind}, timeout, on_sent
+        )
         with connection:
             return self._document(response)
+
+    def send_for_lines(
+        self, method: str, path: str, content: BinaryIO, *, timeout: float, on_sent: Callable[[int], None]
+    ) -> Generator[Any, None, None]:
+        """Send a file as `send_file` does, and yield the documents of the streamed response as `lines` does."""
+        headers = {"Content-Type": "application/octet-stream"}
+        yield from _documents_of(*self._send(method, path, content, headers, timeout, on_sent))
+
+    def _send(
+        self,
+        method: str,
+        path: str,
+        content: BinaryIO,
+        headers: dict[str, str],
+        timeout: float,
+        on_sent: Callable[[int], None],
+    ) -> tuple[_Closing, http.client.HTTPResponse]:
+        size_bytes, pieces = body_of(content, on_sent)
+        framing = {"Transfer-Encoding": "chunked"} if size_bytes is None else {"Content-Length": str(size_bytes)}
+        return self._request(method, path, pieces, headers | framing, timeout)
 
     def lines(
         self,
@@ -166,12 +185,7 @@ class Client:
         """Yield the JSON documents of a streamed response, one per line, until the daemon ends it."""
         payload = None if body is None else json.dumps(body).encode()
         headers = {} if payload is None else {"Content-Type": "application/json"}
-        connection, response = self._request(method, _with_query(path, query), payload, headers, timeout)
-        with connection:
-            try:
-                yield from map(_parsed_line, _lines_of(response))
-            except (OSError, http.client.HTTPException) as error:
-                raise _gone(error) from error
+        yield from _documents_of(*self._request(method, _with_query(path, query), payload, headers, timeout))
 
     def content(
         self,
@@ -321,6 +335,14 @@ def _gone(error: Exception) -> FreecloudError:
     why = "" if isinstance(error, http.client.IncompleteRead) else str(error)
     hint = "check `freecloud status` and daemon.log in the state directory"
     return UnreachableError("lost the connection to the daemon during its response", why=why, hint=hint)
+
+
+def _documents_of(connection: _Closing, response: http.client.HTTPResponse) -> Iterator[Any]:
+    with connection:
+        try:
+            yield from map(_parsed_line, _lines_of(response))
+        except (OSError, http.client.HTTPException) as error:
+            raise _gone(error) from error
 
 
 def _pieces_of(response: http.client.HTTPResponse) -> Iterator[bytes]:

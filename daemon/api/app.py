@@ -19,7 +19,18 @@ from starlette.routing import Match, Route
 
 from daemon.api.access import certificate, cors, tokens
 from daemon.api.access.authenticator import Authenticator
-from daemon.api.apps import app_exec, app_logs, app_packages, apps, deploys, detection, domains, ingress, secrets
+from daemon.api.apps import (
+    app_exec,
+    app_logs,
+    app_packages,
+    apps,
+    deploys,
+    detection,
+    domains,
+    ingress,
+    secrets,
+    volumes,
+)
 from daemon.api.backup import backup, backup_schedule
 from daemon.api.body import check_query
 from daemon.api.cluster import groups, hosted, leaving, nodes, recovery, status, system, wake
@@ -64,6 +75,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *app_exec.OPERATIONS,
     *ingress.OPERATIONS,
     *domains.OPERATIONS,
+    *volumes.OPERATIONS,
     *secrets.OPERATIONS,
     *vault.OPERATIONS,
     *provider_tasks.OPERATIONS,

@@ -1,0 +1,1 @@
+"""`freecloud volumes`: the folders of apps that outlive their replicas."""

@@ -1,0 +1,67 @@
+"""`freecloud volumes`: the subcommands and their arguments."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Any
+
+from cli import confirmation
+from cli.options import Run, about, verb, verbs
+from cli.volumes import listing, operations, transfers
+
+
+def configure(parser: argparse.ArgumentParser, name: str) -> None:
+    place = verbs(parser, "freecloud volumes list")
+    every = verb(place, "list", "list volumes and set-aside folders", listing.list_volumes, "freecloud volumes list")
+    about(every, "app", "volume", nargs="?", metavar="APP", help="show only this app's volumes")
+    _of_app(place, "snapshots", "list the snapshots of an app's volumes", listing.list_snapshots, "notes")
+    _of_app(place, "snapshot", "take a snapshot of an app's volumes", operations.take_snapshot, "notes")
+    restore = _of_volume(place, "restore", "replace volumes with a snapshot of them", operations.restore, "notes 12")
+    restore.add_argument("snapshot", type=int, metavar="SNAPSHOT", help="its number; see `volumes snapshots`")
+    confirmation.add_flags(restore, "restoring")
+    _add_transfers(place)
+    move = _of_app(place, "move", "move an app and its volumes to another node", operations.move, "notes pi")
+    about(move, "to", "node", nargs="?", metavar="NODE", help="the new node (default: one that has room)")
+    _of_app(place, "cancel", "cancel a move, restore, import or recovery", operations.cancel, "notes")
+    summary = "continue from the last snapshot on another node"
+    recover = _of_app(place, "recover", summary, operations.recover, "notes")
+    about(recover, "--to", "node", metavar="NODE", help="the new node (default: one that has room)")
+    recover.add_argument("--force", action="store_true", help="recover even though the volumes' node is up")
+    remove = _of_volume(place, "rm", "delete a volume and its snapshots", operations.remove, "notes/data")
+    _add_set_aside(remove, "delete a set-aside folder instead (default: all of them)")
+    for each in (recover, remove):
+        each.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _add_transfers(place: Any) -> None:
+    export = _of_volume(place, "export", "save a volume as a tar archive", transfers.export, "notes -o notes.tar")
+    export.add_argument(
+        "-o", "--output", metavar="FILE", help="the archive, or - for stdout (default: APP-NAME-SNAPSHOT.tar)"
+    )
+    export.add_argument("--snapshot", type=int, metavar="N", help="export this snapshot instead of a new one")
+    _add_set_aside(export, "export a set-aside folder instead; its ID is needed if there are several")
+    export.add_argument("--force", action="store_true", help="replace FILE if it exists")
+    summary = "replace a volume's content with a folder or a tar archive"
+    load = _of_volume(place, "import", summary, transfers.import_volume, "notes ./data")
+    load.add_argument(
+        "source", metavar="PATH", help="a folder, a tar archive, - for one on stdin, or the file of a `file` volume"
+    )
+    load.add_argument("--create", action="store_true", help="create the volume even though no app names it")
+    about(load, "--to", "node", metavar="NODE", help="preferred node, if the app has no volumes yet")
+    confirmation.add_flags(load, "replacing the content")
+
+
+def _add_set_aside(parser: argparse.ArgumentParser, text: str) -> None:
+    parser.add_argument("--set-aside", nargs="?", const=True, metavar="ID", help=text)
+
+
+def _of_app(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
+    parser = verb(place, name, summary, run, f"freecloud volumes {name} {example}")
+    about(parser, "app", "volume", metavar="APP", help="app name")
+    return parser
+
+
+def _of_volume(place: Any, name: str, summary: str, run: Run, example: str) -> argparse.ArgumentParser:
+    parser = verb(place, name, summary, run, f"freecloud volumes {name} {example}")
+    about(parser, "volume", "volume", metavar="APP[/NAME]", help="the app, and its volume if it has several")
+    return parser

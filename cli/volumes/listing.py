@@ -1,0 +1,71 @@
+"""`freecloud volumes list` and `snapshots`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from cli import output
+from cli.options import client_of
+from cli.volumes.names import path_of, whole_app
+
+if TYPE_CHECKING:
+    from daemon.documents.volumes import Volume, Volumes, VolumeSnapshots
+
+
+def size_text(size_bytes: int) -> str:
+    for unit, shift in (("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)):
+        if size_bytes >= 1 << shift:
+            return f"{round(size_bytes / (1 << shift), 1):g}{unit}"
+    return f"{size_bytes}B"
+
+
+def list_volumes(options: argparse.Namespace) -> int:
+    app = None if options.app is None else whole_app(options.app)
+    answer: Volumes = client_of(options).get("/v1/volumes", app=app)
+    if options.json:
+        output.result(answer)
+        return 0
+    print_volumes(answer["volumes"])
+    if folders := answer["set_aside"]:
+        rows = [[f"{each['app']}/{each['name']}", each["id"], each["node"], each["since"]] for each in folders]
+        output.line("")
+        output.table(["set aside", "id", "node", "since"], rows)
+        output.note("see --set-aside of `freecloud volumes export` and `freecloud volumes rm`")
+    return 0
+
+
+def print_volumes(volumes: Sequence[Volume]) -> None:
+    rows = [
+        [
+            f"{volume['app']}/{volume['name']}",
+            volume["node"] or "-",
+            size_text(volume["used_bytes"]) + (f" of {size_text(size)}" if (size := volume["size_bytes"]) else ""),
+            str(volume["snapshot"] or "-"),
+            "never" if volume["saved_age_s"] is None else f"{output.age(volume['saved_age_s'])} ago",
+            volume["state"].replace("-", " ") + (f" ({volume['detail']})" if volume["detail"] else ""),
+        ]
+        for volume in volumes
+    ]
+    headings = ["volume", "node", "used", "snapshot", "saved", "state"]
+    output.table(headings, rows, empty="no volumes; they come from `volumes` in app.yaml")
+
+
+def list_snapshots(options: argparse.Namespace) -> int:
+    app = whole_app(options.app)
+    answer: VolumeSnapshots = client_of(options).get(path_of(app, "snapshots"))
+    if options.json:
+        output.result(answer)
+        return 0
+    rows = [
+        [
+            str(snapshot["number"]),
+            snapshot["created_at"],
+            "before " * (snapshot["reason"] in ("deploy", "restore")) + snapshot["reason"],
+            ", ".join(f"{part['name']} ({size_text(part['size_bytes'])})" for part in snapshot["volumes"]),
+        ]
+        for snapshot in answer["snapshots"]
+    ]
+    output.table(["snapshot", "time", "reason", "volumes"], rows, empty=f"{app} has no snapshots")
+    return 0

@@ -1,0 +1,96 @@
+"""The API routes for volumes. The code behind them is imported at the first request."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from importlib import import_module
+from typing import Any
+
+from daemon.api.operations import ARCHIVE, Call, Operation
+from daemon.documents.volumes import (
+    SnapshotVolume,
+    VolumeOperation,
+    VolumeProgress,
+    Volumes,
+    VolumeSnapshots,
+    VolumesRemoved,
+)
+from daemon.web.answers import CONTENT, LINES
+from daemon.web.validation import schema
+
+SNAPSHOT = schema((), reason="string")
+RESTORE = schema(("snapshot",), snapshot="integer", volume="string")
+MOVE = schema((), node="string")
+RECOVER = schema((), node="string", force="boolean", dry_run="boolean")
+
+PATH = "/v1/volumes/{app}"
+
+
+def _handler(name: str) -> Callable[[Call], Awaitable[Any]]:
+    return lambda call: getattr(import_module("daemon.api.apps.volumes_handlers"), name)(call)
+
+
+def _streamed(
+    verb: str, scope: str, summary: str, handler: str, body: dict[str, Any], **more: Any
+) -> Operation[VolumeProgress]:
+    summary += ", and stream the progress"
+    return Operation("POST", f"{PATH}/{verb}", scope, summary, _handler(handler), VolumeProgress, body, LINES, **more)
+
+
+OPERATIONS: tuple[Operation[Any], ...] = (
+    Operation(
+        "GET", "/v1/volumes", "read", "List volumes", _handler("list_volumes"), Volumes, query=schema((), app="string")
+    ),
+    Operation(
+        "GET", f"{PATH}/snapshots", "read", "List an app's snapshots", _handler("list_snapshots"), VolumeSnapshots
+    ),
+    _streamed("snapshots", "deploy", "Take a snapshot of an app's volumes", "take_snapshot", SNAPSHOT),
+    _streamed("restore", "admin", "Restore volumes from a snapshot", "restore_volumes", RESTORE),
+    _streamed("move", "admin", "Move an app's volumes to another node", "move_volumes", MOVE),
+    _streamed("recover", "admin", "Continue from the last snapshot on another node", "recover_volumes", RECOVER),
+    _streamed(
+        "import",
+        "admin",
+        "Replace a volume's content with a tar archive",
+        "import_volume",
+        ARCHIVE,
+        adds=True,
+        query=schema((), volume="string", node="string", create="boolean"),
+    ),
+    Operation(
+        "GET",
+        f"{PATH}/export",
+        "admin",
+        "Download a volume of a snapshot, or a set-aside folder, as a tar archive",
+        _handler("export_volume"),
+        SnapshotVolume,
+        media_type=CONTENT,
+        query=schema((), volume="string", snapshot="integer", set_aside="string"),
+    ),
+    Operation(
+        "POST",
+        f"{PATH}/cancel",
+        "admin",
+        "Cancel the operation on an app's volumes",
+        _handler("cancel_operation"),
+        VolumeOperation,
+    ),
+    Operation(
+        "DELETE",
+        PATH,
+        "admin",
+        "Delete a volume with its snapshots",
+        _handler("remove_volume"),
+        VolumesRemoved,
+        query=schema((), volume="string", dry_run="boolean"),
+    ),
+    Operation(
+        "DELETE",
+        f"{PATH}/set-aside",
+        "admin",
+        "Delete an app's set-aside folders, or those with this volume name and id",
+        _handler("remove_set_aside"),
+        VolumesRemoved,
+        query=schema((), volume="string", id="string", dry_run="boolean"),
+    ),
+)

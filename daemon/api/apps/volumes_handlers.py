@@ -1,0 +1,242 @@
+"""The handlers of the routes in `daemon.api.apps.volumes`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import replace
+from functools import partial
+
+import trio
+
+from consensus.ledger.volume_records import (
+    AbortOperation,
+    BeginOperation,
+    DiscardLeftovers,
+    Leftover,
+    Reason,
+    VolumeChange,
+    for_volumes,
+)
+from daemon.api.apps.volumes import MOVE, RECOVER, RESTORE, SNAPSHOT
+from daemon.api.apps.volumes_progress import Progress
+from daemon.api.apps.volumes_views import (
+    operation_document,
+    set_aside_document,
+    snapshot_document,
+    volume_documents,
+    volumes_document,
+)
+from daemon.api.body import json_of
+from daemon.api.operations import Call
+from daemon.api.services import Services
+from daemon.api.views import by_name
+from daemon.apps.volumes import requests
+from daemon.apps.volumes.warnings import current_view, is_up, loss_of, specs_of
+from daemon.cluster.leader_wait import CHANGE_S, change_deadline
+from daemon.cluster.member_status import find_member
+from daemon.documents.volumes import VolumeOperation, VolumeProgress, Volumes, VolumeSnapshots, VolumesRemoved
+from daemon.files.capacity import check_room
+from daemon.web.answers import Content, Give, Lines
+from mesh.errors import FreecloudError, MissingError, OutcomeUnknown, UnavailableError, UsageError
+from mesh.names import NodeId
+from mesh.rpc.failures import sole_error
+from scheduler.planning.model import ClusterView
+
+TAR = "application/x-tar"
+
+
+async def list_volumes(call: Call) -> Volumes:
+    app = _given(call, "app")
+    listed = volumes_document(call.services, app)
+    if app is not None and app not in call.services.ledger.state.apps and not any(listed.values()):
+        raise MissingError(f"no volumes of an app {app!r} found", hint="see `freecloud volumes list`")
+    return listed
+
+
+async def list_snapshots(call: Call) -> VolumeSnapshots:
+    app, state = call.path("app"), call.services.ledger.state
+    if app in state.apps and app not in state.volumes.apps:
+        return {"app": app, "snapshots": []}
+    record = requests.record_of(current_view(call.services), app)
+    return {"app": app, "snapshots": [snapshot_document(each) for each in reversed(record.snapshots)]}
+
+
+async def take_snapshot(call: Call) -> Lines[VolumeProgress]:
+    reason = (await json_of(call, SNAPSHOT)).get("reason") or Reason.MANUAL.value
+    if reason not in (Reason.MANUAL.value, Reason.BACKUP.value):
+        raise UsageError("field 'reason' must be manual or backup")
+    view = await _latest_view(call.services)
+    record = requests.record_of(view, call.path("app"))
+    requests.require_node(view, record, "take a snapshot of")
+    progress = Progress(call.services, record.app, "snapshot", (each.name for each in record.volumes), record.node)
+    return progress.stream(partial(progress.snapshot, Reason(reason)))
+
+
+async def restore_volumes(call: Call) -> Lines[VolumeProgress]:
+    wanted, view = await json_of(call, RESTORE), await _latest_view(call.services)
+    begin = requests.plan_restore(view, call.path("app"), wanted.get("volume"), wanted["snapshot"])
+    await _propose(call.services, begin)
+    return _progress(call.services, begin).follow(begin)
+
+
+async def move_volumes(call: Call) -> Lines[VolumeProgress]:
+    wanted, view = await json_of(call, MOVE), await _latest_view(call.services)
+    begin = requests.plan_move(view, call.path("app"), _node(call.services, wanted.get("node")))
+    await _propose(call.services, begin)
+    return _progress(call.services, begin).follow(begin)
+
+
+async def recover_volumes(call: Call) -> Lines[VolumeProgress]:
+    wanted, services, app = await json_of(call, RECOVER), call.services, call.path("app")
+    view = await _latest_view(services)
+    begin = requests.plan_recovery(view, app, _node(services, wanted.get("node")), force=bool(wanted.get("force")))
+    progress, record = _progress(services, begin), view.volumes[app]
+    progress.line["warnings"] += [loss_of(record, volume, view.wall_ms) for volume in record.volumes]
+    if wanted.get("dry_run"):
+        text = f"would recover the volumes of {app} on {progress.line['node']}"
+        return Lines(lambda emit: emit({**progress.line, "phase": "done", "text": text}))
+    await _propose(services, begin)
+    return progress.follow(begin)
+
+
+async def import_volume(call: Call) -> Lines[VolumeProgress]:
+    """Check the request, store its body, and begin the import. `node` is only a preference, for new volumes."""
+    services, app, node, prefer = call.services, call.path("app"), _given(call, "node"), None
+    size_bytes = int(call.request.headers.get("content-length", "0"))
+
+    async def body() -> AsyncIterator[bytes]:
+        nonlocal size_bytes
+        size_bytes = 0
+        async for piece in call.request.stream():
+            size_bytes += len(piece)
+            yield piece
+        await call.auth.check_still(call.principal)
+        if not size_bytes:
+            raise UsageError("the archive is empty", hint="the volume is unchanged")
+
+    async def plan() -> BeginOperation:
+        view, name, create = await _latest_view(services), _given(call, "volume"), call.is_set("create")
+        return requests.plan_import(view, app, name, create=create, prefer=prefer, size_bytes=size_bytes)
+
+    with suppress(MissingError):  # a backup may name a node of another mesh
+        prefer = _node(services, node)
+    await plan()
+    await check_room(services, services.chunks, services.files, size_bytes)
+    upload, may_have_begun = await services.volumes.put_upload(body()), False
+    try:
+        begin = await plan()  # again, because the upload may have taken hours
+        begin, may_have_begun = replace(begin, operation=replace(begin.operation, upload=upload)), True
+        await _propose(services, begin)
+    except BaseException as error:
+        if not may_have_begun or (isinstance(error, FreecloudError) and not isinstance(error, OutcomeUnknown)):
+            await _delete_upload(services, upload)
+        raise
+    progress, name = _progress(services, begin), begin.operation.names[0]
+    if node is not None and prefer != begin.operation.target:
+        progress.line["warnings"].append(f"the volumes of {app} are on {progress.line['node']}, not on {node}")
+    if name not in specs_of(current_view(services), app):
+        progress.line["warnings"].append(f"{app}/{name} is unused until the app {app} names it in `volumes`")
+    return progress.follow(begin)
+
+
+async def _delete_upload(services: Services, upload: str) -> None:
+    with trio.move_on_after(CHANGE_S) as scope:
+        scope.shield = True
+        try:
+            await services.volumes.delete_upload(upload)
+        except FreecloudError as error:  # the client needs the first error
+            services.events.add("volume.failed", f"cannot delete the archive of a refused import: {error}")
+
+
+async def export_volume(call: Call) -> Content:
+    services, app, name = call.services, call.path("app"), _given(call, "volume")
+    number, folder = _given(call, "snapshot"), _given(call, "set_aside")
+    if (number is None) == (folder is None):
+        raise UsageError("an export needs either the parameter 'snapshot' or 'set_aside'")
+    view = await _latest_view(services)
+    source: Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]
+    if number is not None:
+        if not (number.isascii() and number.isdigit() and len(number) < 16):
+            raise UsageError(f"parameter 'snapshot' must be a snapshot's number, not {number!r}")
+        record = requests.record_of(view, app)
+        parts = {part.name: part for part in requests.snapshot_of(record, int(number)).parts}
+        name = requests.choose_name(app, parts, name, f" in snapshot {number}")
+        source = partial(services.volumes.export, record, parts[name])
+    else:
+        kept = {each.name: each for each in _set_aside(services, app, name, folder)}
+        node = kept[name := requests.choose_name(app, kept, name)].node
+        if not is_up(view, node):
+            what, why = f"cannot export the set-aside folder of {app}/{name}", f"{view.name_of(node)} is not reachable"
+            raise UnavailableError(what, why=why, hint="start that node", code="volume.node-down")
+        source = partial(services.volumes.export_folder, node, app, name, kept[name].folder)
+
+    async def read(give: Give) -> None:
+        try:
+            async with source() as chunks:
+                async for chunk in chunks:
+                    await give(chunk)
+        except (FreecloudError, BaseExceptionGroup) as failure:
+            error = failure if isinstance(failure, FreecloudError) else sole_error(failure)
+            raise by_name(services, error) from error
+
+    return Content(200, {"Content-Disposition": f'attachment; filename="{app}-{name}.tar"'}, TAR, read)
+
+
+async def cancel_operation(call: Call) -> VolumeOperation:
+    view = await _latest_view(call.services)
+    record = requests.record_of(view, call.path("app"))
+    if record.operation is None:
+        raise MissingError(f"no operation on the volumes of {record.app} is in progress")
+    await _propose(call.services, AbortOperation(record.app, record.operation.id, "it was cancelled"))
+    return operation_document(view, record.app, record.operation)
+
+
+async def remove_volume(call: Call) -> VolumesRemoved:
+    app, view, is_real = call.path("app"), await _latest_view(call.services), not call.is_set("dry_run")
+    removal = requests.plan_removal(view, app, _given(call, "volume"))
+    if is_real:
+        await _propose(call.services, removal)
+    volumes = [each for each in volume_documents(view, app) if each["name"] in removal.names]
+    snapshots = sum(any(map(each.part, removal.names)) for each in view.volumes[app].snapshots)
+    return {"app": app, "done": is_real, "volumes": volumes, "snapshots": snapshots, "set_aside": []}
+
+
+async def remove_set_aside(call: Call) -> VolumesRemoved:
+    app, view, is_real = call.path("app"), await _latest_view(call.services), not call.is_set("dry_run")
+    kept = _set_aside(call.services, app, _given(call, "volume"), _given(call, "id"))
+    if is_real:
+        await _propose(call.services, DiscardLeftovers(app, tuple((each.name, each.folder) for each in kept)))
+    folders = [set_aside_document(view, each) for each in kept]
+    return {"app": app, "done": is_real, "volumes": [], "snapshots": 0, "set_aside": folders}
+
+
+def _set_aside(services: Services, app: str, name: str | None, folder: str | None) -> list[Leftover]:
+    kept = [each for each in services.ledger.state.volumes.leftovers if each.is_kept and each.app == app]
+    if found := [each for each in kept if name in (None, each.name) and folder in (None, each.folder)]:
+        return found
+    what = f"{app!r} has no {'such ' * bool(kept)}set-aside folder"
+    raise MissingError(what, hint="see `freecloud volumes list`")
+
+
+def _given(call: Call, name: str) -> str | None:
+    """Return a query parameter. An empty one, as from a script's unset variable, must not mean all or any."""
+    return call.request.query_params.get(name)
+
+
+def _node(services: Services, name: str | None) -> NodeId | None:
+    return None if name is None else find_member(services, name).node_id
+
+
+def _progress(services: Services, begin: BeginOperation) -> Progress:
+    operation = begin.operation
+    return Progress(services, begin.app, operation.kind.value, operation.names, operation.target)
+
+
+async def _latest_view(services: Services) -> ClusterView:
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    return current_view(services)
+
+
+async def _propose(services: Services, change: VolumeChange) -> None:
+    await services.ledger.propose(for_volumes(change), deadline=change_deadline(services))

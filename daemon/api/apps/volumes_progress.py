@@ -1,0 +1,167 @@
+"""Follows a snapshot or an operation on volumes, and streams its progress to the client."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+
+import trio
+
+from consensus.ledger.volume_records import BeginOperation, OperationKind, Outcome, Phase, Reason
+from daemon.api.services import Services
+from daemon.api.views import by_name
+from daemon.apps.volumes.warnings import current_view, specs_of
+from daemon.base.clock import deadline_in
+from daemon.documents.volumes import VolumeAction, VolumePhase, VolumeProgress
+from daemon.web.answers import Emit, Lines
+from mesh.errors import FailedError, FreecloudError, OutcomeUnknown
+from mesh.names import NodeId
+from scheduler.planning.model import ClusterView, Condition, condition_of
+
+REPEAT_S = 10.0
+"""The last line is repeated this often, so that neither a client nor a proxy takes a long step for a dead node."""
+
+SNAPSHOT_S = 6 * 3600.0
+START_S = 120.0
+"""How long to wait for the app to be healthy after an operation."""
+
+VISIBLE_S = 30.0
+"""How long this node's cluster state may lack an operation that was committed."""
+
+NOUNS = {"move": "move", "restore": "restore", "import": "import", "recover": "recovery"}
+
+
+class Progress:
+    """The stream of one request. `line` holds its latest state."""
+
+    def __init__(self, services: Services, app: str, action: VolumeAction, names: Iterable[str], node: NodeId) -> None:
+        self._services = services
+        self._app = app
+        self._changed = trio.Event()
+        self.line: VolumeProgress = {
+            "app": app,
+            "action": action,
+            "volumes": list(names),
+            "node": services.ledger.state.members[node].name,
+            "phase": "saving",
+            "text": "",
+            "snapshot": None,
+            "replaced": None,
+            "downtime_s": None,
+            "warnings": [],
+        }
+
+    def stream(self, work: Callable[[], Awaitable[str]]) -> Lines[VolumeProgress]:
+        """Run `work`, which returns the text of the last line, and send each step meanwhile."""
+
+        async def repeat(emit: Emit[VolumeProgress]) -> None:
+            while True:
+                with trio.move_on_after(REPEAT_S):
+                    await self._changed.wait()
+                self._changed = trio.Event()
+                if self.line["phase"] == "done":
+                    return
+                await emit({**self.line, "warnings": []})
+
+        async def produce(emit: Emit[VolumeProgress]) -> None:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(repeat, emit)
+                self._show("done", await work())
+            await emit(self.line)
+
+        return Lines(produce)
+
+    def _show(self, phase: VolumePhase, text: str) -> None:
+        if (phase, text) != (self.line["phase"], self.line["text"]):
+            self.line["phase"], self.line["text"] = phase, text
+            self._changed.set()
+
+    async def snapshot(self, reason: Reason) -> str:
+        self._show("saving", f"taking a snapshot on {self.line['node']}")
+        try:
+            number = await self._services.volumes.snapshot(self._app, reason, deadline=deadline_in(SNAPSHOT_S))
+        except FreecloudError as error:
+            raise by_name(self._services, error) from error
+        self.line["snapshot"] = number or None
+        return f"saved the volumes of {self._app} in snapshot {number}" if number else f"{self._app} has no volumes"
+
+    def follow(self, begun: BeginOperation) -> Lines[VolumeProgress]:
+        """Stream an operation that was committed. It continues if the client leaves."""
+        return self.stream(partial(self._follow, begun))
+
+    async def _follow(self, begun: BeginOperation) -> str:
+        app, line, operation = self._app, self.line, begun.operation
+        was_running = Condition.HEALTHY in _conditions(current_view(self._services), app)
+        outcome, stopped_at = await self._until_ended(begun)
+        if outcome.error:
+            what, hint = f"the {NOUNS[line['action']]} of {app} failed", "the volumes are unchanged"
+            raise by_name(self._services, FailedError(what, why=outcome.error, hint=hint, code="volume.failed"))
+        if operation.kind in (OperationKind.RESTORE, OperationKind.IMPORT):
+            line["snapshot"], line["replaced"] = operation.snapshot or None, outcome.replaced or None
+        if operation.kind is OperationKind.IMPORT:
+            try:
+                await self.snapshot(Reason.MANUAL)
+            except FreecloudError as error:
+                line["warnings"].append(f"the imported data is only on {line['node']} until a snapshot works: {error}")
+        if await self._until_healthy(operation.target) and was_running and operation.kind is OperationKind.MOVE:
+            line["downtime_s"] = round(trio.current_time() - stopped_at, 1)
+        names = ", ".join(f"{app}/{name}" for name in line["volumes"])
+        return {
+            OperationKind.MOVE: f"moved {names} to {line['node']}",
+            OperationKind.RECOVER: f"recovered {names} on {line['node']}",
+            OperationKind.RESTORE: f"restored {names} from snapshot {operation.snapshot}",
+            OperationKind.IMPORT: f"imported {names} on {line['node']}",
+        }[operation.kind]
+
+    async def _until_ended(self, begun: BeginOperation) -> tuple[Outcome, float]:
+        """Return the operation's outcome, and the time at which it began to stop the app."""
+        services, id_, stopped_at = self._services, begun.operation.id, None
+        visible_by = deadline_in(VISIBLE_S)
+        while True:
+            seen, volumes = services.pulse.count, services.ledger.state.volumes
+            if outcome := volumes.outcome(id_):
+                return outcome, stopped_at or trio.current_time()
+            record = volumes.apps.get(self._app)
+            if record is not None and (operation := record.operation) is not None and operation.id == id_:
+                visible_by = deadline_in(VISIBLE_S)
+                if record.is_held:
+                    stopped_at = stopped_at or trio.current_time()
+                self._show(operation.phase.value, self._step(operation.kind, operation.phase))
+            elif trio.current_time() >= visible_by:
+                hint = f"see `freecloud volumes list {self._app}`"
+                raise OutcomeUnknown(f"this node lost track of the {NOUNS[self.line['action']]}", hint=hint)
+            with trio.move_on_after(REPEAT_S):
+                await services.pulse.wait_after(seen)
+
+    def _step(self, kind: OperationKind, phase: Phase) -> str:
+        node = self.line["node"]
+        filling = "unpacking the archive" if kind is OperationKind.IMPORT else "copying the snapshot"
+        return {
+            Phase.SAVING: "taking a snapshot",
+            Phase.COPYING: f"{filling} on {node}",
+            Phase.STOPPING: "stopping the app and taking a final snapshot",
+            Phase.FINISHING: f"copying the last changes to {node}" if kind is OperationKind.MOVE else "switching over",
+        }[phase]
+
+    async def _until_healthy(self, node: NodeId) -> bool:
+        """Wait for the app's replica on a node, unless the app is not meant to run."""
+        services, app = self._services, self._app
+        with trio.move_on_after(START_S):
+            while True:
+                seen, view = services.pulse.count, current_view(services)
+                if not specs_of(view, app) or view.is_stopped(app) or not view.apps[app].replicas:
+                    return False
+                conditions = _conditions(view, app, node)
+                if Condition.HEALTHY in conditions:
+                    return True
+                if conditions == {Condition.FAILED}:
+                    break
+                self._show("starting", f"starting {app} on {self.line['node']}")
+                await services.pulse.wait_after(seen)
+        self.line["warnings"].append(f"{app} is not healthy yet; see `freecloud apps why {app}`")
+        return False
+
+
+def _conditions(view: ClusterView, app: str, node: NodeId | None = None) -> set[Condition]:
+    placed = (each for each in view.assignments.values() if each.app == app and node in (None, each.node))
+    return {condition_of(view, each) for each in placed}

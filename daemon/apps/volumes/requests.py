@@ -1,0 +1,175 @@
+"""Checks users' requests about volumes against the cluster state, and turns them into Raft entries. No I/O."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections import Counter
+from collections.abc import Collection
+
+from consensus.ledger.ledger_volumes import LEVEL, NAME
+from consensus.ledger.volume_records import (
+    AppVolumes,
+    BeginOperation,
+    OperationKind,
+    RemoveVolumes,
+    VolumeOperation,
+    VolumeSnapshot,
+)
+from daemon.apps.volumes.warnings import absence, is_up, specs_of
+from mesh.errors import MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
+from mesh.names import NodeId
+from scheduler.manifest.manifest import VOLUME_NAME
+from scheduler.planning.model import ClusterView
+from scheduler.planning.placement import Placed
+from scheduler.planning.rebalancing import landscape_of
+from scheduler.planning.volumes import choose_target, used_bytes
+
+
+def record_of(view: ClusterView, app: str) -> AppVolumes:
+    if (record := view.volumes.get(app)) is not None:
+        return record
+    if specs_of(view, app):
+        why = "the app's first replica creates them"
+        raise MissingError(f"the volumes of {app} do not exist yet", why=why, hint=f"see `freecloud apps why {app}`")
+    raise MissingError(f"no volumes of an app {app!r} found", hint="see `freecloud volumes list`")
+
+
+def choose_name(app: str, names: Collection[str], name: str | None, where: str = "") -> str:
+    """Return the volume that a request means. It may leave out the name if there is only one."""
+    listed = ", ".join(f"{app}/{each}" for each in sorted(names))
+    if name is None and len(names) > 1:
+        raise UsageError(f"{app} has several volumes{where}", hint=f"name one of {listed}")
+    if not names or name not in (None, *names):
+        hint = f"there is {listed}" if names else "see `freecloud volumes list`"
+        raise MissingError(f"volume {app if name is None else f'{app}/{name}'!r} not found{where}", hint=hint)
+    return name or next(iter(names))
+
+
+def snapshot_of(record: AppVolumes, number: int) -> VolumeSnapshot:
+    if (snapshot := record.snapshot(number)) is None:
+        hint = f"see `freecloud volumes snapshots {record.app}`"
+        raise MissingError(f"snapshot {number} of {record.app} not found", hint=hint)
+    return snapshot
+
+
+def require_node(view: ClusterView, record: AppVolumes, action: str) -> None:
+    """Raise UnavailableError unless the volumes' node is up."""
+    if not is_up(view, record.node):
+        raise UnavailableError(
+            f"cannot {action} the volumes of {record.app}",
+            why=f"their node {view.name_of(record.node)} {absence(view, record.node) or 'is not reachable'}",
+            hint=f"wait for it, or continue from the last snapshot with `freecloud volumes recover {record.app}`",
+            code="volume.node-down",
+        )
+
+
+def require_idle(record: AppVolumes) -> None:
+    """Refuse early what the ledger would refuse after an upload or a question."""
+    if record.operation is not None:
+        raise RefusedError(
+            f"the volumes of {record.app} are busy",
+            why=f"their {record.operation.kind.value} is in progress",
+            hint=f"wait for it, or run `freecloud volumes cancel {record.app}`",
+            code="volume.busy",
+        )
+
+
+def plan_move(view: ClusterView, app: str, node: NodeId | None) -> BeginOperation:
+    record = record_of(view, app)
+    require_idle(record)
+    require_node(view, record, "move")
+    return _relocation(view, record, OperationKind.MOVE, node)
+
+
+def plan_recovery(view: ClusterView, app: str, node: NodeId | None, *, force: bool) -> BeginOperation:
+    record = record_of(view, app)
+    require_idle(record)
+    if not force and not absence(view, record.node):
+        state = "is up" if is_up(view, record.node) else "may only be restarting"
+        raise RefusedError(
+            f"cannot recover the volumes of {app}",
+            why=f"their node {view.name_of(record.node)} {state}",
+            hint=f"`freecloud volumes move {app}` loses nothing; to continue from the last snapshot, add --force",
+            code="volume.node-up",
+        )
+    return _relocation(view, record, OperationKind.RECOVER, node)
+
+
+def _relocation(view: ClusterView, record: AppVolumes, kind: OperationKind, node: NodeId | None) -> BeginOperation:
+    what = f"cannot {kind.value} the volumes of {record.app}"
+    if node == record.node:
+        raise UsageError(what, why=f"they are on {view.name_of(record.node)} already")
+    answer = choose_target(view, landscape_of(view), record.app, used_bytes(record), node)
+    if not isinstance(answer, Placed):
+        raise RefusedError(what, why=str(answer), hint="see `freecloud nodes list`", code="volume.no-node")
+    names = tuple(volume.name for volume in record.volumes)
+    return BeginOperation(record.app, record.epoch, VolumeOperation(secrets.token_hex(8), kind, answer.node, names))
+
+
+def plan_restore(view: ClusterView, app: str, name: str | None, number: int) -> BeginOperation:
+    """Restore one volume, or all that the snapshot holds."""
+    record = record_of(view, app)
+    names = tuple(part.name for part in snapshot_of(record, number).parts)
+    if name is not None:
+        names = (choose_name(app, names, name, f" in snapshot {number}"),)
+    require_idle(record)
+    require_node(view, record, "restore")
+    operation = VolumeOperation(secrets.token_hex(8), OperationKind.RESTORE, record.node, names, snapshot=number)
+    return BeginOperation(app, record.epoch, operation)
+
+
+def plan_import(
+    view: ClusterView, app: str, name: str | None, *, create: bool, prefer: NodeId | None, size_bytes: int
+) -> BeginOperation:
+    """Plan an import, without its upload. Only `create` allows a volume that neither exists nor is in the manifest."""
+    if view.mesh_level < LEVEL:
+        raise UpgradeNeeded("this mesh cannot have volumes yet", hint="upgrade all trusted nodes")
+    record = view.volumes.get(app)
+    known = {*specs_of(view, app), *(volume.name for volume in (record.volumes if record else ()))}
+    if name is None and not known:
+        raise UsageError(f"no volumes of an app {app!r} found", hint="to create one, name it as APP/NAME")
+    name = choose_name(app, known, None) if name is None else name
+    if not re.fullmatch(NAME, app) or not re.fullmatch(VOLUME_NAME, name):
+        why = "use lowercase letters, digits and hyphens: up to 40 for the app, and up to 30 for the volume"
+        raise UsageError(f"invalid volume name {f'{app}/{name}'!r}", why=why)
+    if name not in known and not create:
+        why = f"the app {app} does not name it" if app in view.apps else f"there is no app {app}"
+        raise MissingError(f"volume {app}/{name} not found", why=why, hint="to create it, add --create")
+    if record is not None:
+        require_idle(record)
+        require_node(view, record, "import into")
+    node = _first_node(view, app, prefer, size_bytes) if record is None else record.node
+    operation = VolumeOperation(secrets.token_hex(8), OperationKind.IMPORT, node, (name,))
+    return BeginOperation(app, 0 if record is None else record.epoch, operation)
+
+
+def _first_node(view: ClusterView, app: str, prefer: NodeId | None, size_bytes: int) -> NodeId:
+    """Choose the preferred node, or else one that runs the app, or else the one with the fewest volumes."""
+    running = {each.node for each in view.assignments.values() if each.app == app}
+    held, landscape = Counter(record.node for record in view.volumes.values()), landscape_of(view)
+    for each in view.assignments.values():
+        if each.app == app:  # its successor takes its place
+            landscape.add(each.node, app, each.release, -1)
+    for node in sorted(view.members, key=lambda n: (n != prefer, n not in running, held[n], view.name_of(n))):
+        if isinstance(choose_target(view, landscape, app, size_bytes, node), Placed):
+            return node
+    why = str(choose_target(view, landscape, app, size_bytes))
+    raise RefusedError(f"no node can take the volumes of {app}", why=why, code="volume.no-node")
+
+
+def plan_removal(view: ClusterView, app: str, name: str | None) -> RemoveVolumes:
+    record = record_of(view, app)
+    require_idle(record)
+    name = choose_name(app, [volume.name for volume in record.volumes], name)
+    what = f"cannot delete the volume {app}/{name}"
+    if name in specs_of(view, app) and not view.is_stopped(app):
+        hint = f"first run `freecloud apps stop {app}`, remove the app, or deploy it without this volume"
+        raise RefusedError(what, why="the app uses it", hint=hint, code="volume.in-use")
+    releases = [each.release for each in view.assignments.values() if each.app == app]
+    releases += [run.release for run in view.active_runs() if run.app == app]
+    for manifest in (view.manifest_of(app, release) for release in releases):
+        if manifest is None or any(spec.name == name for spec in manifest.volumes):
+            why = "a replica or a job that uses it has not ended yet"
+            raise RefusedError(what, why=why, hint="try again when it has", code="volume.in-use")
+    return RemoveVolumes(app, record.epoch, (name,))

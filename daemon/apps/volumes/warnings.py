@@ -1,0 +1,177 @@
+"""Finds what is wrong with volumes, for `status`, alerts, drains and deploys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import trio
+
+from consensus.ledger.records import MemberStatus
+from consensus.ledger.volume_records import AppVolumes, Leftover, OperationKind, Volume
+from consensus.ledger.voters import is_stopping
+from daemon.base.clock import wall_ms, when
+from daemon.cluster.core import NodeCore
+from gossip.members import MemberState
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from scheduler.manifest.manifest import Manifest, VolumeSpec, show_size
+from scheduler.planning.cluster_view import look
+from scheduler.planning.filters import PlacementRequest, constraints, empty_room
+from scheduler.planning.model import ClusterView
+from scheduler.planning.one_offs import serving_release
+from scheduler.planning.placement import Unplaced
+from scheduler.planning.rebalancing import landscape_of
+from scheduler.planning.volumes import RETRY_MS, choose_target, used_bytes
+
+NODE_DOWN, PROBLEM, FULL, DRAIN_STUCK = "volume-down", "volume-problem", "volume-full", "volume-stuck"
+"""Alert codes."""
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeWarning:
+    code: str
+    subject: str
+    summary: str
+    hint: str
+    is_critical: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.summary}; {self.hint}"
+
+
+def current_view(core: NodeCore) -> ClusterView:
+    """Return the cluster as this node sees it now."""
+    return replace(look(trio.current_time(), core.ledger.state, core.views.view()), wall_ms=wall_ms())
+
+
+def is_up(view: ClusterView, node: NodeId) -> bool:
+    is_removed = view.members[node].status is MemberStatus.REMOVED
+    return not is_removed and view.facts(node).state in (MemberState.ALIVE, MemberState.SUSPECT)
+
+
+def absence(view: ClusterView, node: NodeId) -> str:
+    """Describe a node that is known to be gone. Return "" if it is up, is restarting or was not heard of yet."""
+    member, state = view.members[node], view.facts(node).state
+    if member.status is MemberStatus.REMOVED:
+        return "was removed"
+    if is_up(view, node):
+        return ""
+    if is_stopping(member) or state is MemberState.LEFT:
+        return "is stopped"
+    return "is down" if state is MemberState.DOWN or node in view.outs else ""
+
+
+def specs_of(view: ClusterView, app: str) -> dict[str, VolumeSpec]:
+    """Return the volumes that an app's current release names, and those of a release that still serves."""
+    known = view.apps.get(app)
+    manifests = () if known is None else (view.manifest_of(app, n) for n in (serving_release(known), known.current))
+    return {spec.name: spec for manifest in manifests if manifest is not None for spec in manifest.volumes}
+
+
+def loss_of(record: AppVolumes, volume: Volume, now_ms: int) -> str:
+    """Say what a recovery of one volume would lose."""
+    if not (saved_ms := record.saved_ms(volume)):
+        return f"{record.app}/{volume.name} has no snapshot, so a recovery starts it empty"
+    return (
+        f"the last snapshot of {record.app}/{volume.name} is {show_age(now_ms - saved_ms)} old, so a recovery loses "
+        f"the writes after {when(saved_ms)}"
+    )
+
+
+def worst_loss(record: AppVolumes, now_ms: int) -> str:
+    return loss_of(record, min(record.volumes, key=record.saved_ms), now_ms)
+
+
+def show_age(age_ms: int) -> str:
+    seconds = max(age_ms, 0) // 1000
+    size, unit = next((each for each in ((86_400, "d"), (3600, "h"), (60, "m")) if seconds >= 2 * each[0]), (1, "s"))
+    return f"{seconds // size}{unit}"
+
+
+def volume_warnings(view: ClusterView) -> Iterator[VolumeWarning]:
+    """Yield the problems that deserve an alert. The view must have the wall clock."""
+    for app, record in sorted(view.volumes.items()):
+        if not record.volumes:
+            continue
+        node, specs = view.name_of(record.node), specs_of(view, app)
+        if gone := absence(view, record.node):
+            yield _node_down(view, record, gone, is_needed=bool(specs) and not view.is_stopped(app))
+            continue
+        if record.problem:
+            summary = f"the volumes of {app} on {node} have a problem: {record.problem}"
+            yield VolumeWarning(PROBLEM, app, summary, f"see `freecloud volumes list {app}`")
+        for volume in record.volumes:
+            if (spec := specs.get(volume.name)) and volume.used_bytes > spec.size_bytes:
+                name, used = f"{app}/{volume.name}", show_size(volume.used_bytes)
+                summary = f"the volume {name} holds {used}, more than its size of {show_size(spec.size_bytes)}"
+                yield VolumeWarning(FULL, name, summary, "delete some of its files, or raise `size` in app.yaml")
+        if why := drain_obstacle(view, record):
+            summary = f"the volumes of {app} cannot leave {node}, which is draining: {why}"
+            hint = f"add a node that can take them, or run `freecloud nodes drain {node} --off`"
+            yield VolumeWarning(DRAIN_STUCK, app, summary, hint)
+
+
+def _node_down(view: ClusterView, record: AppVolumes, gone: str, *, is_needed: bool) -> VolumeWarning:
+    app, node = record.app, view.name_of(record.node)
+    summary = f"the volumes of {app} are on {node}, which {gone}; {worst_loss(record, view.wall_ms)}"
+    hint = f"run `freecloud volumes recover {app}` to continue on another node"
+    if record.operation is not None and record.operation.kind is OperationKind.RECOVER:
+        hint = f"they are being recovered on {view.name_of(record.operation.target)}"
+    elif view.members[record.node].status is not MemberStatus.REMOVED:
+        hint = f"start {node}, or {hint}"
+    return VolumeWarning(NODE_DOWN, app, summary, hint, is_critical=is_needed)
+
+
+def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
+    """Say why an app's volumes are not leaving their draining node; "" if they are, or if it is not draining."""
+    member, operation = view.members[record.node], record.operation
+    if member.status is not MemberStatus.DRAINING or is_stopping(member):
+        return ""
+    if gone := absence(view, record.node):
+        return f"{member.name} {gone}; start it, or run `freecloud volumes recover {record.app}`"
+    if operation is None:
+        answer = choose_target(view, landscape_of(view), record.app, used_bytes(record))
+        if isinstance(answer, Unplaced):
+            return str(answer)
+    last = next((each for each in reversed(view.volume_outcomes) if each.app == record.app), None)
+    retried_ms = view.wall_ms if operation is None else operation.started_ms
+    if last is not None and last.error and retried_ms - last.ended_ms < 2 * RETRY_MS:
+        return f"the last {last.operation.kind.value} failed: {last.error}"
+    return ""
+
+
+def set_aside_warning(view: ClusterView, leftover: Leftover) -> str:
+    target = f"{leftover.app}/{leftover.name} --set-aside {leftover.folder}"
+    return (
+        f"{view.name_of(leftover.node)} keeps a former folder of the volume {leftover.app}/{leftover.name}, which may "
+        f"have writes that no snapshot has; save it with `freecloud volumes export {target}`, and delete it with "
+        f"`freecloud volumes rm {target}`"
+    )
+
+
+def release_notices(view: ClusterView, manifest: Manifest) -> list[str]:
+    """Say what a new release of an app does to its existing volumes."""
+    app, record = manifest.name, view.volumes.get(manifest.name)
+    if record is None:
+        return []
+    named, before, notices = [spec.name for spec in manifest.volumes], specs_of(view, app), []
+    new = [name for name in named if record.volume(name) is None]
+    for old in (volume.name for volume in record.volumes if volume.name not in named):
+        if new and (old in before or app not in view.apps):
+            notices.append(
+                f"the volume {old} is no longer used, and the new volume {new[0]} does not get its data; to rename it, "
+                f"run `freecloud volumes export {app}/{old} -o - | freecloud volumes import {app}/{new[0]} -`"
+            )
+        elif old in before:
+            notices.append(
+                f"the volume {old} is no longer used, but its data is kept; name it in `volumes` again, or delete it "
+                f"with `freecloud volumes rm {app}/{old}`"
+            )
+    member = view.members[record.node]
+    if named and (why := constraints(empty_room(view, member), PlacementRequest(app, 0, "", manifest))):
+        notices.append(
+            f"this release cannot start, because the volumes are on {member.name}, which {why}; label that node with "
+            f"`freecloud nodes label`, or run `freecloud volumes move {app} NODE`"
+        )
+    return notices

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 DESCRIPTION = (
     "stop an app and permanently delete its releases, its own secrets, its domains with their certificates, "
-    "its database password and its access keys. Its tables, its buckets and shared secrets stay"
+    "its database password and its access keys. Its tables, its buckets, its volumes and shared secrets stay"
 )
 
 
@@ -62,6 +62,8 @@ def _lines(answer: AppRemoved) -> Iterator[str]:
         return
     for verb, past, things in _changes(answer["effects"]):
         yield f"  {past if is_done else f'would {verb}'} {things}"
+    for name in (f"{answer['name']}/{each}" for each in answer["effects"].get("volumes", [])):
+        yield f"  {'kept' if is_done else 'would keep'} the volume {name}; `freecloud volumes rm {name}` deletes it"
 
 
 def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:

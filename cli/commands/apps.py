@@ -31,6 +31,9 @@ if TYPE_CHECKING:
         Scaled,
     )
 
+ROLLBACK_TIMEOUT_S = 180.0
+"""The node may first spend two minutes on a snapshot of the volumes."""
+
 STOP_TIMEOUT_S = 60.0
 
 
@@ -160,6 +163,7 @@ def show_app(options: argparse.Namespace) -> int:
     ]
     output.table(["replica", "health", "release", "node", "zone", "restarts", "updated", "detail"], rows)
     autoscaling.print_changes(app)
+    _print_volumes(app)
     if published := app.get("published"):
         output.line("")
         app_ports.print_published(app["name"], published)
@@ -179,6 +183,14 @@ def show_app(options: argparse.Namespace) -> int:
     for debt in app["debts"]:
         output.warn(debt)
     return 0
+
+
+def _print_volumes(app: App) -> None:
+    if volumes := app.get("volumes"):
+        from cli.volumes.listing import print_volumes
+
+        output.line("")
+        print_volumes(volumes)
 
 
 def _show_sites(options: argparse.Namespace, app: PublishedApp) -> int:
@@ -265,13 +277,18 @@ def why_app(options: argparse.Namespace) -> int:
 def scale_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/scale"
     answer: Scaled = client_of(options).post(path, {"replicas": options.replicas})
+    if (snapshot := answer.get("snapshot")) and not options.json:
+        output.note(f"the volumes are not rolled back; snapshot {snapshot} holds them as they are now")
+    warnings = answer.get("warnings", [])
+    for warning in [] if options.json else warnings:
+        output.warn(warning)
     doing = "is stopped, and will start with" if answer.get("stopped") else "is scaling to"
     return _done(options, answer, f"{options.app} {doing} {output.count(options.replicas, 'replica')}")
 
 
 def rollback_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/rollback"
-    answer: RolledBack = client_of(options).post(path, {"to": options.to})
+    answer: RolledBack = client_of(options).post(path, {"to": options.to}, timeout=ROLLBACK_TIMEOUT_S)
     for change in () if options.json else answer.get("changes", ()):
         output.note(f"  {change['text']}", as_is=True)
     doing = "is stopped, and will start with" if answer.get("stopped") else "is rolling back to"

@@ -251,10 +251,12 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
     """Show what is left there; whoever does not want to wait any longer leaves it draining."""
     progress = output.Progress()
     left: NodeLeaving
+    warned: list[str] = []
     try:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
             counts = {
                 "app replica": left["replicas"],
+                "volume": left.get("volumes", 0),
                 "file partition": left["partitions"],
                 "Raft group": left.get("groups", 0),
                 "SQL shard": left.get("shards", 0),
@@ -264,6 +266,11 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
                 what = (
                     f"{output.count(left['pieces'], 'chunk')} with too few other copies (see `freecloud storage check`)"
                 )
+            for warning in left.get("warnings", []):
+                if warning not in warned:
+                    progress.end()
+                    output.warn(warning)
+            warned = left.get("warnings", [])
             progress.show(f"draining {left['name']}: {what} left")
     finally:
         progress.end()

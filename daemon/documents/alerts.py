@@ -17,8 +17,8 @@ class Alert(TypedDict):
     """An alert about a lasting problem, such as a node that is down or a full disk."""
 
     id: str  # The same in all messages about this alert
-    code: str  # node-down, no-quorum, missing-copies, disk-full, app-failing, high-5xx, cron-failed or backup-failed
-    subject: str  # The node, the app, APP/JOB or the kind of data; empty for the whole mesh
+    code: str  # The kind of problem, such as node-down, disk-full or volume-down; the alerts guide lists them
+    subject: str  # The node, the app, APP/JOB, APP/VOLUME or the kind of data; empty for the whole mesh
     severity: str  # critical or warning
     state: Literal["open", "clearing", "resolved"]  # clearing: still open, but this node sees that the problem is gone
     summary: str  # The problem, in one sentence

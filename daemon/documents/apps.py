@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.ingress import ReplicaScore
+from daemon.documents.volumes import Volume
 
 AppState = Literal["rolling", "stable", "failed"]
 Health = Literal["assigned", "starting", "healthy", "unhealthy", "backing-off", "stopping", "failed", "unreachable"]
@@ -256,6 +257,7 @@ class App(AppSummary):
     bucket: NotRequired[str | None]  # Bucket that it has an access key for; null if none, absent on an older node
     sites: NotRequired[list[Site]]  # Its sites at providers; absent on an older node
     published: NotRequired[list[PublishedPort]]  # By port and node; absent if it publishes none, or is stopped
+    volumes: NotRequired[list[Volume]]  # Its volumes; absent if it has none
     autoscaler: NotRequired[Autoscaler]  # Absent if it does not autoscale
     settings: NotRequired[list[Setting]]  # Settings of the current release, with defaults; absent on an older node
     removed_settings: NotRequired[list[str]]  # Keys that `apps unset` removed, or that `apps set` left empty
@@ -352,6 +354,8 @@ class RolledBack(TypedDict):
     release: int  # Release that the app rolls back to
     changes: NotRequired[list[SettingChange]]  # Settings that change; absent on an older node
     stopped: NotRequired[bool]  # True if the app is stopped, so that this applies at its start; otherwise absent
+    snapshot: NotRequired[int]  # Snapshot of its volumes that was taken first; absent if none was
+    warnings: NotRequired[list[str]]  # Problems with its volumes; absent if there are none
 
 
 class RestartLine(TypedDict):
@@ -372,6 +376,7 @@ class RemovalEffects(TypedDict):
     cron_jobs: list[str]  # Names of the cron jobs that end
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
+    volumes: NotRequired[list[str]]  # Names of its volumes, which stay with their snapshots; absent on an older node
 
 
 class AppRemoved(TypedDict):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from daemon.documents.apps import Replica
 
@@ -191,6 +191,8 @@ class NodeLeaving(TypedDict):
     partitions: int  # Storage partitions not yet copied to other nodes
     groups: int  # Index groups in which it has yet to be replaced as a voter
     shards: int  # Shards of SQL tables not yet copied to other holders
+    volumes: NotRequired[int]  # Volumes not yet moved to other nodes; absent on an older node
+    warnings: NotRequired[list[str]]  # What is in the way, such as why a volume cannot move; absent on an older node
     pieces: int  # Same as `chunks`
     chunks: int  # Chunks with too few copies elsewhere; counted only when nothing else remains
     empty: bool  # True when nothing remains and the node can be removed

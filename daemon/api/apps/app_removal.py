@@ -33,6 +33,7 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
         "cron_jobs": [job["name"] for job in app["cron"]],
         "database_role": role_of(name) if DATABASE + name in state.secrets else None,
         "buckets": sorted(record.removeprefix(keys) for record in state.secrets if record.startswith(keys)),
+        "volumes": [] if (record := state.volumes.apps.get(name)) is None else [each.name for each in record.volumes],
     }
     preview: AppRemoved = {"name": name, "done": False, "effects": effects}
     if sites := site_documents(state, name):

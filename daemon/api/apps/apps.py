@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from daemon.api.apps.app_logs import last_words
-from daemon.api.apps.deploys import check_draft
+from daemon.api.apps.deploys import check_draft, volume_notices
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.restarts import follow_restart
 from daemon.api.apps.run_views import run_documents
@@ -53,6 +53,13 @@ async def show_app(call: Call) -> AppDocument:
     app = app_document(call.services, call.path("name"))
     app["settings"] = setting_documents(call.services.ledger.state, app["name"], call.principal)
     app["removed_settings"] = removed_settings(call.services.ledger.state, app["name"])
+    if (
+        app["name"] in call.services.ledger.state.volumes.apps
+        or call.services.scheduler.manifest_of(app["name"]).volumes
+    ):
+        from daemon.api.apps.volumes_views import volumes_document
+
+        app["volumes"] = volumes_document(call.services, app["name"])["volumes"]
     if app["autoscale"] is not None:
         from daemon.apps.autoscaling.explanation import read_autoscaler
 
@@ -114,7 +121,11 @@ async def plan_app(call: Call) -> Plan:
     planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
     changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
     steps += [*planned[:1], *changed, *planned[1:]]
-    return {"steps": steps, "reasons": [*draft.notices, *plan.reasons], "changes": changes}
+    return {
+        "steps": steps,
+        "reasons": [*draft.notices, *volume_notices(services, draft), *plan.reasons],
+        "changes": changes,
+    }
 
 
 async def take_bundle(call: Call) -> Bundle:
@@ -140,6 +151,11 @@ async def rollback_app(call: Call) -> RolledBack:
     from daemon.api.apps.app_settings import rollback_changes
 
     wanted, name, state = await json_of(call, ROLLBACK), call.path("name"), call.services.ledger.state
+    snapshot, warnings = 0, list[str]()
+    if name in state.volumes.apps:
+        from daemon.api.apps.volumes_hooks import prepare_rollback
+
+        snapshot, warnings = await prepare_rollback(call.services, name, wanted.get("to"))
     deadline = change_deadline(call.services)
     await app_secrets_of(call.services).promote(name, deadline=deadline)
     releases, before = dict(state.releases), app_summary(call.services, name)["release"]
@@ -148,6 +164,10 @@ async def rollback_app(call: Call) -> RolledBack:
     answer: RolledBack = {"name": name, "release": release, "changes": changes}
     if state.runs.is_stopped(name):
         answer["stopped"] = True
+    if snapshot:
+        answer["snapshot"] = snapshot
+    if warnings:
+        answer["warnings"] = warnings
     return answer
 
 

@@ -119,12 +119,14 @@ async def _release(
     from daemon.api.apps.app_settings import change_documents
 
     services, name = call.services, draft.manifest.name
-    notices: list[str] = []
+    notices = volume_notices(services, draft)
     for attempt in range(ATTEMPTS):
         draft = await make_draft() if attempt else draft
         changes = change_documents(services.ledger.state, draft.base, draft.manifest, call.principal)
         lock_id = await lock_packages(services, draft.manifest, emit, refresh=refresh)
         source = await _source(services, draft, bundle, emit)
+        if not attempt and name in services.ledger.state.volumes.apps:
+            await _save_volumes(services, name, emit)
         deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
         notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
         try:
@@ -140,6 +142,29 @@ async def _release(
     line["changes"] = changes
     await emit(line)
     await follow_release(call, name, deployed.release, emit)
+
+
+def volume_notices(services: Services, draft: Draft) -> list[str]:
+    """Say what a release would do to the app's existing volumes."""
+    if draft.manifest.name not in services.ledger.state.volumes.apps:
+        return []
+    from daemon.apps.volumes.warnings import current_view, release_notices
+
+    return release_notices(current_view(services), draft.manifest)
+
+
+async def _save_volumes(services: Services, name: str, emit: Emit[DeployLine]) -> None:
+    from daemon.api.apps.volumes_hooks import needs_snapshot, snapshot_before_release
+
+    if not needs_snapshot(services, name):
+        return
+    text = "taking a snapshot of the volumes"
+    await emit(deploy_line(name, None, text))
+    number, warning = await snapshot_before_release(services, name)
+    if warning:
+        await emit(deploy_line(name, None, text, debts=[warning], output=[f"warning: {warning}"]))
+    elif number:
+        await emit(deploy_line(name, None, text, output=[f"snapshot {number} holds the volumes as they are now"]))
 
 
 async def _source(services: Services, draft: Draft, bundle: str | None, emit: Emit[DeployLine]) -> str:

@@ -88,7 +88,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
             with suppress(DeadlineError):
                 await services.groups.wait_news(deadline_in(ROUSE_EVERY_S))
         else:
-            with trio.move_on_after(SHARDS_S if left["shards"] else inf):
+            with trio.move_on_after(SHARDS_S if left["shards"] or left["volumes"] else inf):
                 await services.pulse.wait_after(seen)
 
 
@@ -123,15 +123,22 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
     partitions = sum(len(some) < max(min(ENOUGH, len(others)), min(COPIES, len(takers | some))) for some in beside)
     groups = len(list(_moving_from(services, member)))
     shards = services.shards.left_on(member)
+    volumes, warnings = 0, list[str]()
+    if state.volumes.folders_on(member.node_id):
+        from daemon.api.apps.volumes_hooks import drain_progress
+
+        volumes, warnings = drain_progress(services, member)
     return {
         "name": member.name,
         "replicas": replicas,
         "partitions": partitions,
         "groups": groups,
         "shards": shards,
+        "volumes": volumes,
+        "warnings": warnings,
         "pieces": 0,
         "chunks": 0,
-        "empty": not (replicas or partitions or groups or shards),
+        "empty": not (replicas or partitions or groups or shards or volumes),
     }
 
 
@@ -149,6 +156,7 @@ async def remove_node(call: Call) -> NodeRemoved:
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
         await _leave_a_relay(services, member)
+        _leave_the_volumes(services, member)  # before the next step, which may take the member's vote
         relies_on = frozenset(await _leave_a_quorum(services, member))
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
@@ -156,11 +164,19 @@ async def remove_node(call: Call) -> NodeRemoved:
         relies_on |= await _leave_the_pieces(services, member)
         relies_on |= await services.shards.check_removal(member)
         relies_on |= await _leave_the_groups(services, member)
+        _leave_the_volumes(services, member)  # again, because the state is now known to be current
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     notices = removal_notices(services.ledger.state, member)
     await services.ledger.propose(entry, deadline=change_deadline(services))
     await services.groups.retire_keys_of_all(deadline=deadline_in(GROUPS_S))
     return {"name": member.name, "id": member.node_id, "notices": notices}
+
+
+def _leave_the_volumes(services: Services, member: Member) -> None:
+    if services.ledger.state.volumes.folders_on(member.node_id):
+        from daemon.api.apps.volumes_hooks import check_node_removal
+
+        check_node_removal(services, member)
 
 
 async def _leave_a_relay(services: Services, member: Member) -> None:

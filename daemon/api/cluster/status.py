@@ -223,6 +223,15 @@ def _node_warnings(services: Services) -> list[str]:
     return found
 
 
+def _volume_warnings(services: Services) -> list[str]:
+    volumes = services.ledger.state.volumes
+    if not volumes.apps and not volumes.leftovers:
+        return []
+    from daemon.apps.volumes.warnings import status_warnings
+
+    return warnings_of("volumes", lambda: status_warnings(services))
+
+
 def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     state = services.ledger.state
     found = []
@@ -256,6 +265,7 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(warnings_of("telemetry", services.exports.warnings))
     found.extend(warnings_of("CDNs", services.cdn.warnings))
     found.extend(warnings_of("remotes", services.remotes.warnings))
+    found.extend(_volume_warnings(services))
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:

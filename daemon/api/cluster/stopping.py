@@ -72,6 +72,15 @@ def _ends_quorum(services: Services) -> bool:
 
 def stop_warnings(services: Services) -> list[str]:
     """Describe what the nodes that keep running lose when this one stops."""
+    warnings = _quorum_warnings(services)
+    if services.ledger.state.volumes.apps and living_in(services) - {services.identity.node_id}:
+        from daemon.api.apps import volumes_hooks
+
+        warnings += volumes_hooks.stop_warnings(services)
+    return warnings
+
+
+def _quorum_warnings(services: Services) -> list[str]:
     me, members = services.identity.node_id, services.ledger.state.active_members()
     living, quorum = living_in(services), services.ledger.quorum()
     running = [node for node in living - {me} if members[node].trusted]

@@ -6,6 +6,7 @@ import trio
 
 from consensus.ledger.ledger_entries import ChangeMember
 from consensus.ledger.records import UNTIL_RESTARTED, MemberStatus
+from consensus.ledger.voters import is_stopping
 from daemon.api.body import json_of
 from daemon.api.cluster.stopping import keeps_votes, stop_warnings, until_votes_moved
 from daemon.api.operations import Call, Operation
@@ -43,9 +44,9 @@ async def _stop(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
     Who asked for it may leave before that (Ctrl-C, a closed terminal): then this node goes on as it was.
     """
     try:
-        await _hand_over(services, drain, emit)
+        warnings = await _hand_over(services, drain, emit)
         last = _line("stopping", stopped=True)
-        if warnings := stop_warnings(services):
+        if warnings := [*warnings, *stop_warnings(services)]:
             last["warnings"] = warnings
         await emit(last)
     except BaseException:
@@ -59,9 +60,9 @@ def _line(text: str, *, stopped: bool = False) -> StopLine:
     return {"text": text, "stopped": stopped}
 
 
-async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> None:
-    """Drain if others can take over, then let others lead."""
-    me = services.identity.node_id
+async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> list[str]:
+    """Drain if others can take over, save the volumes, then let others lead. Return warnings."""
+    me, may_wait, warnings = services.identity.node_id, drain, []
     members = {node: one for node, one in services.ledger.state.active_members().items() if one.trusted}
     others = [node for node in members if node != me and observed(services, node).state in ("alive", "suspect")]
     drain = drain and any(members[node].status is MemberStatus.ACTIVE for node in others)
@@ -80,6 +81,10 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
         else:
             if drain:
                 await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
+    if may_wait and others and services.ledger.leader is not None and services.ledger.state.volumes.apps:
+        from daemon.api.apps.volumes_hooks import snapshot_before_stop
+
+        warnings = await snapshot_before_stop(services, lambda text: emit(_line(text)))
     if services.ledger.is_leader and others:
         await emit(_line("transferring leadership"))
         try:
@@ -88,6 +93,7 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> N
             await emit(_line(f"cannot transfer leadership: {error}"))
     deadline = deadline_in(VOTERS_S)
     await until_votes_moved(services, deadline)
+    return warnings
 
 
 async def _set_draining(services: Services, on: bool, deadline: float) -> None:
@@ -121,7 +127,10 @@ async def _until_empty(services: Services, deadline: float, emit: Emit[StopLine]
     last = -1
     while trio.current_time() < deadline:
         seen = services.pulse.count
-        left = sum(assignment.node == me for assignment in services.ledger.state.assignments.values())
+        state = services.ledger.state
+        # After `nodes drain`, the leader keeps a replica here until its volumes have moved, which may be never.
+        staying = () if is_stopping(state.members[me]) else state.volumes.apps
+        left = sum(each.node == me and each.app not in staying for each in state.assignments.values())
         if left == 0:
             await _until_drained(services, emit)
             return

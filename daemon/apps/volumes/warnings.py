@@ -27,6 +27,8 @@ from scheduler.planning.volumes import RETRY_MS, choose_target, used_bytes
 NODE_DOWN, PROBLEM, FULL, DRAIN_STUCK = "volume-down", "volume-problem", "volume-full", "volume-stuck"
 """Alert codes."""
 
+SET_ASIDE_NAMED = 3
+
 
 @dataclass(frozen=True, slots=True)
 class VolumeWarning:
@@ -141,7 +143,15 @@ def drain_obstacle(view: ClusterView, record: AppVolumes) -> str:
     return ""
 
 
-def set_aside_warning(view: ClusterView, leftover: Leftover) -> str:
+def status_warnings(core: NodeCore) -> list[str]:
+    view, kept = current_view(core), [each for each in core.ledger.state.volumes.leftovers if each.is_kept]
+    warnings = [*map(str, volume_warnings(view)), *(_set_aside(view, each) for each in kept[:SET_ASIDE_NAMED])]
+    if len(kept) > SET_ASIDE_NAMED:
+        warnings.append(f"more set-aside folders: {len(kept) - SET_ASIDE_NAMED}; see `freecloud volumes list`")
+    return warnings
+
+
+def _set_aside(view: ClusterView, leftover: Leftover) -> str:
     target = f"{leftover.app}/{leftover.name} --set-aside {leftover.folder}"
     return (
         f"{view.name_of(leftover.node)} keeps a former folder of the volume {leftover.app}/{leftover.name}, which may "

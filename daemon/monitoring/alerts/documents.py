@@ -37,6 +37,10 @@ _WARNINGS = {
     (findings.MISSING_COPIES, "lost-files"): r"objects unreadable at the last check",
     (findings.MISSING_COPIES, "shards"): r"SQL shards with too few reachable copies",
     (findings.MISSING_COPIES, "unreachable-shards"): r"SQL shards with no reachable copy",
+    ("volume-down", None): r"the volumes of {} are on ",
+    ("volume-problem", None): r"the volumes of {} on \S+ have a problem",
+    ("volume-full", None): r"the volume {} holds ",
+    ("volume-stuck", None): r"the volumes of {} cannot leave ",
 }
 """The beginnings of the status warnings that say the same as an alert with this code and subject (None: any)."""
 

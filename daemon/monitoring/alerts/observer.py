@@ -58,6 +58,11 @@ class Observer:
         rules.check_errors(seen, state, nodes)
         rules.check_backup(seen, self._sources.backup_problem())
         self._check_files(seen, nodes)
+        if state.volumes.apps:
+            from daemon.apps.volumes.warnings import current_view
+            from daemon.monitoring.alerts.volume_rules import check_volumes
+
+            check_volumes(seen, current_view(core))
         return seen
 
     def _facts(self, member: Member, own_conditions: tuple[str, ...]) -> rules.NodeFacts:

@@ -41,6 +41,8 @@ def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
     state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
         return False
+    if state.volumes.apps:
+        return True
     if len(state.members) > 1 or state.apps or state.alerts.records or sources.census.lost or sources.backup_problem():
         return True
     return core.headroom.is_disk_full() or core.ledger.statistics().read_only

@@ -11,6 +11,7 @@ from consensus.ledger.ledger_entries import (
     Admit,
     Assign,
     Entry,
+    ForPart,
     MarkBack,
     MarkOut,
     OpenEpoch,
@@ -68,6 +69,17 @@ class _EventEmittingState(LevelCheckedState):
         self.runs.on_event = self.vault.on_event = self.sleep.on_event = self.hosted_part.on_event = tell
         self.autoscale.on_event = tell
         self._apply.update(dict.fromkeys(TOLD, self._apply_and_tell))
+
+    def run(self, entry: Entry, context: Context) -> Result:
+        if type(entry) is not ForPart or entry.part != self.volumes.name:
+            return super().run(entry, context)
+        from daemon.monitoring.events.volume_events import volume_event
+
+        before = dict(self.volumes.apps)
+        result = super().run(entry, context)
+        if event := volume_event(before, self.volumes, self._name):
+            self._tell(context, *event)
+        return result
 
     def _apply_and_tell(self, facts: Facts, entry: Entry, context: Context) -> Result:
         event = self._event(entry, context)  # before: afterwards nobody knows where a replica ran

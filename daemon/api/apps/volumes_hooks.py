@@ -1,0 +1,159 @@
+"""The part that volumes play in other requests: deploys, rollbacks, drains, the removal of a node, and `down`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from consensus.ledger.records import Member
+from consensus.ledger.volume_records import AppVolumes, Reason
+from daemon.api.services import Services
+from daemon.api.views import by_name
+from daemon.apps.volumes.warnings import (
+    absence,
+    current_view,
+    drain_obstacle,
+    is_up,
+    release_notices,
+    specs_of,
+    worst_loss,
+)
+from daemon.base.clock import deadline_in
+from mesh.errors import DeadlineError, FreecloudError, RefusedError, UnavailableError
+
+RELEASE_SNAPSHOT_S = 120.0
+EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
+"""How long `down` waits for the apps to exit, and then for the snapshots. Its client waits 120 s for each line."""
+
+
+async def _snapshot(services: Services, record: AppVolumes, reason: Reason, limit_s: float) -> int:
+    view = current_view(services)
+    if not is_up(view, record.node):
+        raise UnavailableError(f"{view.name_of(record.node)} {absence(view, record.node) or 'is not reachable'}")
+    with trio.move_on_after(limit_s):
+        try:
+            return await services.volumes.snapshot(record.app, reason, deadline=deadline_in(limit_s + 1))
+        except FreecloudError as error:
+            raise by_name(services, error) from error
+    raise DeadlineError(f"it took longer than {limit_s:g} s")
+
+
+def _is_scheduled(services: Services, record: AppVolumes) -> bool:
+    """Check whether the app uses a volume whose snapshots are not switched off."""
+    specs = specs_of(current_view(services), record.app)
+    return any(specs[each.name].snapshot_s for each in record.volumes if each.name in specs)
+
+
+def needs_snapshot(services: Services, app: str) -> bool:
+    """Check whether a new release should be preceded by a snapshot. It may use volumes that are unused now."""
+    record, specs = services.ledger.state.volumes.apps.get(app), specs_of(current_view(services), app)
+    return record is not None and any(each.name not in specs or specs[each.name].snapshot_s for each in record.volumes)
+
+
+async def snapshot_before_release(services: Services, app: str) -> tuple[int, str]:
+    """Return the number of a new snapshot, or 0 and a warning. A failure must not keep a user from deploying a fix."""
+    if (record := services.ledger.state.volumes.apps.get(app)) is None:
+        return 0, ""
+    try:
+        return await _snapshot(services, record, Reason.DEPLOY, RELEASE_SNAPSHOT_S), ""
+    except FreecloudError as error:
+        cause = error.what + f": {error.why}" * bool(error.why)
+        return 0, f"continuing without a new snapshot of the volumes: {cause}"
+
+
+async def prepare_rollback(services: Services, app: str, to: int | None) -> tuple[int, list[str]]:
+    """Take a snapshot before a rollback, unless that will be refused. Return its number or 0, and warnings."""
+    view = current_view(services)
+    known = view.apps.get(app)
+    target = 0 if known is None or to == known.current else known.previous_stable if to is None else to
+    if (manifest := view.manifest_of(app, target)) is None:
+        return 0, []
+    number, warning = await snapshot_before_release(services, app) if needs_snapshot(services, app) else (0, "")
+    return number, [*filter(None, [warning]), *release_notices(view, manifest)]
+
+
+def drain_progress(services: Services, member: Member) -> tuple[int, list[str]]:
+    """Count the volumes that are on a member or arriving there, and say why some cannot leave."""
+    view = current_view(services)
+    records = [record for _, record in sorted(view.volumes.items()) if record.node == member.node_id]
+    arriving = [each for each in view.volumes.values() if each.operation and each.operation.target == member.node_id]
+    count = sum(len(record.volumes) or 1 for record in {each.app: each for each in records + arriving}.values())
+    reasons = {record.app: drain_obstacle(view, record) for record in records}
+    if gone := absence(view, member.node_id):
+        cure = "start it, or run `freecloud volumes recover {}`"
+        reasons = {app: f"{member.name} {gone}; {cure.format(app)}" for app in reasons}
+    warnings = [f"the volumes of {app} cannot move: {why}" for app, why in reasons.items() if why]
+    if kept := _set_aside_on(services, member):
+        warnings.append(
+            f"{member.name} cannot be removed while it has set-aside folders of {kept}; see `freecloud volumes list`"
+        )
+    return count, warnings
+
+
+def _set_aside_on(services: Services, member: Member) -> str:
+    leftovers = services.ledger.state.volumes.leftovers
+    return ", ".join(sorted({f"{e.app}/{e.name}" for e in leftovers if e.is_kept and e.node == member.node_id}))
+
+
+def check_node_removal(services: Services, member: Member) -> None:
+    """Raise RefusedError if a member has volumes or set-aside folders."""
+    view, anyway = current_view(services), f"to remove it anyway, add --force {member.node_id}"
+    records = sorted(view.volumes.items())
+    homes = {app: (each.node, each.operation and each.operation.target) for app, each in records}
+    if apps := [app for app, nodes in homes.items() if member.node_id in nodes]:
+        cure = f"recover them first with `freecloud volumes recover {apps[0]}`"
+        if is_up(view, member.node_id):
+            cure = f"move them first with `freecloud nodes drain {member.name} --wait`"
+        what = f"{member.name} has the volumes of {', '.join(apps)}"
+        raise RefusedError(what, hint=f"{cure}; {anyway}", code="member.volumes")
+    if kept := _set_aside_on(services, member):
+        raise RefusedError(
+            f"{member.name} has set-aside folders of {kept}",
+            why="they may hold writes that no snapshot has",
+            hint=f"export them, or give them up with `freecloud volumes rm APP --set-aside`; {anyway}",
+            code="member.volumes",
+        )
+
+
+def _own_records(services: Services) -> list[AppVolumes]:
+    records = sorted(services.ledger.state.volumes.apps.items())
+    return [record for _, record in records if record.node == services.identity.node_id and record.volumes]
+
+
+async def snapshot_before_stop(services: Services, show: Callable[[str], Awaitable[None]]) -> list[str]:
+    """Save this node's volumes once their apps have exited, so that a recovery loses nothing. Return warnings."""
+    records, warnings = [each for each in _own_records(services) if _is_scheduled(services, each)], []
+    if not records:
+        return []
+    apps, state = {record.app for record in records}, services.ledger.state
+
+    async def save(record: AppVolumes) -> None:
+        try:
+            await _snapshot(services, record, Reason.BACKUP, STOP_SNAPSHOT_S)
+        except FreecloudError as error:
+            warnings.append(f"no snapshot of the volumes of {record.app} was taken: {error}")
+
+    await show("waiting for the apps with volumes to exit")
+    with trio.move_on_after(EXIT_S):
+        while any(
+            each.plan.app in apps and each.plan.replica_id not in state.assignments
+            for each in services.runner.replicas()
+        ):
+            await services.pulse.wait_after(services.pulse.count)
+    await show(f"taking a snapshot of the volumes of {', '.join(sorted(apps))}")
+    async with trio.open_nursery() as nursery:
+        for record in records:
+            nursery.start_soon(save, record)
+    return sorted(warnings)
+
+
+def stop_warnings(services: Services) -> list[str]:
+    """Name the apps that cannot run elsewhere while this node is stopped."""
+    view = current_view(services)
+    return [
+        f"{each.app} stays down until this node is back, because its volumes are here; to avoid that, run "
+        f"`freecloud volumes move {each.app}` before `freecloud down` ({worst_loss(each, view.wall_ms)})"
+        for each in _own_records(services)
+        if specs_of(view, each.app) and not view.is_stopped(each.app)
+    ]

@@ -1,0 +1,50 @@
+"""Describes a change of the volumes in the cluster state as an event."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from consensus.ledger.ledger_volumes import VolumesState
+from consensus.ledger.volume_records import AppVolumes, OperationKind, Reason, VolumeOperation
+from mesh.names import NodeId
+
+WORDS = {
+    OperationKind.MOVE: ("moving", "moved", "to"),
+    OperationKind.RESTORE: ("restoring", "restored", "on"),
+    OperationKind.IMPORT: ("importing", "imported", "on"),
+    OperationKind.RECOVER: ("recovering", "recovered", "on"),
+}
+
+
+def volume_event(
+    before: Mapping[str, AppVolumes], after: VolumesState, name_of: Callable[[NodeId], str]
+) -> tuple[str, str] | None:
+    """Return the kind and the text for one applied entry. Scheduled snapshots and reports of sizes have none."""
+    app = next((app for app in {*before, *after.apps} if before.get(app) is not after.apps.get(app)), None)
+    if app is None:
+        return None
+    old, new = before.get(app), after.apps.get(app)
+    was, now = (None if each is None else each.operation for each in (old, new))
+    if was is None and now is not None:
+        return f"volume.{WORDS[now.kind][0]}", _describe(app, now, name_of) + " (automatic)" * now.is_automatic
+    if was is not None and (outcome := after.outcome(was.id)) is not None:
+        if outcome.error:
+            return "volume.failed", f"{WORDS[was.kind][0]} {_describe(app, was, name_of)}: {outcome.error}"
+        return f"volume.{WORDS[was.kind][1]}", _describe(app, was, name_of)
+    had, has = ({f"{app}/{volume.name}" for volume in each.volumes} if each else set() for each in (old, new))
+    if had - has:
+        return "volume.removed", ", ".join(sorted(had - has))
+    assert new is not None
+    if old is None or has - had:
+        return "volume.created", f"{', '.join(sorted(has - had))} on {name_of(new.node)}"
+    if new.next_snapshot > old.next_snapshot and (last := new.snapshots[-1]).reason is not Reason.SCHEDULE:
+        return "volume.snapshot", f"{app}: snapshot {last.number} ({last.reason.value})"
+    if new.problem and new.problem != old.problem:
+        return "volume.problem", f"{app}: {new.problem}"
+    return None
+
+
+def _describe(app: str, operation: VolumeOperation, name_of: Callable[[NodeId], str]) -> str:
+    names = ", ".join(f"{app}/{name}" for name in operation.names)
+    source = f" from snapshot {operation.snapshot}" if operation.snapshot else ""
+    return f"{names}{source} {WORDS[operation.kind][2]} {name_of(operation.target)}"

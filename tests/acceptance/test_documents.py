@@ -13,12 +13,13 @@ import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, is_typeddict
 
 import pytest
 
 from cli.commands.pack import pack
 from cli.documents import PRINTED
+from daemon.documents import volumes
 from daemon.files.remotes.login import new_login
 from daemon.providers.vault import Vault, open_with_key
 from scheduler.providers.credential import Credential
@@ -209,6 +210,9 @@ ALIASES = {
 NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock", "PublishedPort", "Upgrade"}
 """Documents that an idle, healthy mesh of one version, whose apps use no packages or ports, never returns."""
 
+OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
+"""Volumes need restic, so test_volume_commands.py checks these documents and their commands."""
+
 MAYBE_MET = {"SandboxProblem"}
 """Documents that depend on the machine and the user."""
 
@@ -361,8 +365,8 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _refusals(ask)
     _the_end(ask, second)
     every = {(method, path) for path, methods in ask.paths.items() for method in methods}
-    assert ask.asked == every
-    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET == NEVER_MET
+    assert ask.asked == {(method, path) for method, path in every if not path.startswith("/v1/volumes/")}
+    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - OF_VOLUMES == NEVER_MET
 
 
 def _members(ask: Asker, second: Daemon) -> None:
@@ -551,6 +555,7 @@ def _apps(ask: Asker, first: Daemon, folder: Path) -> None:
     ask("DELETE", "/v1/apps/web")
     ask("GET", "/v1/events")
     ask("GET", "/v1/jobs")
+    ask("GET", "/v1/volumes")
 
 
 def _autoscaling(ask: Asker, node: Daemon, bundle: str) -> None:
@@ -710,5 +715,6 @@ def test_every_command_prints_what_its_page_says(
     run.add("backup restore")  # it needs an empty mesh; test_old_archives.py checks it
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
     run.add("proxy")  # it runs until it is interrupted; shared/test_ports.py checks it
+    run |= {name for name in PRINTED if name.startswith("volumes ")}  # see OF_VOLUMES
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

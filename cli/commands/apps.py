@@ -277,11 +277,6 @@ def why_app(options: argparse.Namespace) -> int:
 def scale_app(options: argparse.Namespace) -> int:
     path = f"/v1/apps/{segment(options.app)}/scale"
     answer: Scaled = client_of(options).post(path, {"replicas": options.replicas})
-    if (snapshot := answer.get("snapshot")) and not options.json:
-        output.note(f"the volumes are not rolled back; snapshot {snapshot} holds them as they are now")
-    warnings = answer.get("warnings", [])
-    for warning in [] if options.json else warnings:
-        output.warn(warning)
     doing = "is stopped, and will start with" if answer.get("stopped") else "is scaling to"
     return _done(options, answer, f"{options.app} {doing} {output.count(options.replicas, 'replica')}")
 
@@ -291,6 +286,10 @@ def rollback_app(options: argparse.Namespace) -> int:
     answer: RolledBack = client_of(options).post(path, {"to": options.to}, timeout=ROLLBACK_TIMEOUT_S)
     for change in () if options.json else answer.get("changes", ()):
         output.note(f"  {change['text']}", as_is=True)
+    if "snapshot" in answer and not options.json:
+        output.note(f"the volumes are not rolled back; snapshot {answer['snapshot']} holds them as they are now")
+    for warning in () if options.json else answer.get("warnings", ()):
+        output.warn(warning)
     doing = "is stopped, and will start with" if answer.get("stopped") else "is rolling back to"
     return _done(options, answer, f"{options.app} {doing} release {answer['release']}")
 

@@ -62,6 +62,8 @@ def _save_app(archive: SectionWriter, context: Context, app: dict[str, Any]) -> 
     name, releases = app["name"], app.pop("releases")
     context.progress(f"saving app {name}")
     _skip_unreleased(context, app, releases)
+    if name in context.apps_lacking_volumes:
+        app["is_stopped"] = True  # it must not start on an empty volume
     for bundle in dict.fromkeys(release["bundle"] for release in releases):
         numbers = ", ".join(str(release["number"]) for release in releases if release["bundle"] == bundle)
         with closing(context.client.content("GET", f"/v1/backup/bundles/{bundle}", timeout=SOURCE_S)) as pieces:

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from cli.documents import MeshBackup
 
 EXTRACT_EXAMPLE = """freecloud backup extract /mnt/usb --table users -o u.sql
-  freecloud backup extract /mnt/usb --folder pics -o pics"""
+  freecloud backup extract /mnt/usb --folder pics -o pics
+  freecloud backup extract /mnt/usb --volume wiki/data -o data"""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -47,13 +48,14 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
 
 def _configure_extract(place: Any) -> None:
     parser = verb(
-        place, "extract", "copy a table, database, file or folder out of an archive", extract, EXTRACT_EXAMPLE
+        place, "extract", "copy a table, database, file, folder or volume out of an archive", extract, EXTRACT_EXAMPLE
     )
     parser.add_argument("-o", "--output", required=True, metavar="PATH", help='new file or folder, or "-" for stdout')
     which = parser.add_mutually_exclusive_group()
     which.add_argument("--table", metavar="NAME", help="table to write as SQL, with or without its schema")
     which.add_argument("--file", metavar="KEY", help="object to write")
     which.add_argument("--folder", metavar="PREFIX", help="folder of objects to write")
+    which.add_argument("--volume", metavar="APP/NAME", help="volume to write as a folder, or as tar to - or NAME.tar")
     parser.add_argument(
         "--database", metavar="NAME", help="database to write as SQL, or the table's (default: freecloud)"
     )

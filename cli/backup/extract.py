@@ -1,4 +1,4 @@
-"""`freecloud backup extract`: copy a table, database, file or folder out of an archive. This needs no node."""
+"""`freecloud backup extract`: copy a table, database, file, folder or volume out of an archive. This needs no node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from cli import output
-from cli.backup import extract_files, extract_sql, locations, operations, passphrase
+from cli.backup import extract_files, extract_sql, extract_volumes, locations, operations, passphrase
 from cli.backup.archive import Entry, Reader
 from cli.backup.databases_session import OWNER
 from cli.backup.extract_files import Wanted
@@ -31,7 +31,8 @@ SQL_FLAGS, FILE_FLAGS = ("table", "database", "data_only"), ("file", "folder", "
 
 def run(options: argparse.Namespace, progress: Callable[[str], None], warn: Callable[[str], None]) -> BackupExtract:
     section = _section_for(options)
-    _check_output(options, is_folder=section == "files" and options.file is None)
+    is_folder = {"files": options.file is None, "volumes": not _wants_tar(options)}.get(section, False)
+    _check_output(options, is_folder=is_folder)
     location = locations.source(options)
     warnings: list[str] = []
     warn = operations.recording(warn, warnings)
@@ -39,7 +40,7 @@ def run(options: argparse.Namespace, progress: Callable[[str], None], warn: Call
     with location.open() as source:
         reader = operations.read(source, partial(passphrase.existing, options))
         entries = _entries(reader, section, progress)
-        counts = _files(options, entries, warn) if section == "files" else _sql(options, entries, warn)
+        counts = {"databases": _sql, "files": _files, "volumes": _volume}[section](options, entries, warn)
     return {
         "location": location.name,
         "created_at": reader.manifest["created_at"],
@@ -69,11 +70,15 @@ def _section_for(options: argparse.Namespace) -> str:
     def given(names: tuple[str, ...]) -> list[str]:
         return [f"--{name.replace('_', '-')}" for name in names if getattr(options, name) not in (None, False)]
 
-    for name in (*SQL_FLAGS, *FILE_FLAGS, "output"):
+    for name in (*SQL_FLAGS, *FILE_FLAGS, "volume", "output"):
         if getattr(options, name) == "":
             raise UsageError(f"--{name} is empty")
+    if options.volume is not None:
+        if others := given((*SQL_FLAGS, *FILE_FLAGS)):
+            raise UsageError(f"--volume cannot be used with {others[0]}")
+        return "volumes"
     if not given(("table", "database", "file", "folder", "bucket")):
-        raise UsageError("nothing to extract", hint="pass --table, --database, --file, --folder or --bucket")
+        raise UsageError("nothing to extract", hint="pass --table, --database, --file, --folder, --bucket or --volume")
     if (sql := given(SQL_FLAGS)) and (files := given(FILE_FLAGS)):
         raise UsageError(f"{sql[0]} cannot be used with {files[0]}")
     if options.data_only and options.table is None:
@@ -118,6 +123,18 @@ def _files(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable
     prefix = "" if options.folder in (None, "/", ".") else options.folder.removesuffix("/") + "/"
     with _new_folder(Path(options.output)) as folder:
         return extract_files.write_folder(entries, Wanted(bucket, prefix, options.deleted), folder, warn)
+
+
+def _wants_tar(options: argparse.Namespace) -> bool:
+    return bool(options.output == "-" or options.output.endswith(".tar"))
+
+
+def _volume(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable[[str], None]) -> Counts:
+    if _wants_tar(options):
+        with _new_file(options.output) as file:
+            return extract_volumes.write_tar(entries, options.volume, file)
+    with _new_folder(Path(options.output)) as folder:
+        return extract_volumes.write_folder(entries, options.volume, folder, warn)
 
 
 @contextmanager

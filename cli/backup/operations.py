@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from cli.backup import drill, sections, target
+from cli.backup import drill, sections, target, volumes
 from cli.backup.archive import Reader, SectionWriter, Writer
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Location
@@ -96,6 +96,7 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
     report = verify(location, passphrase, context.progress)
     for warning in report["warnings"]:
         context.warn(f"when this backup was made: {warning}")
+    volumes.check_level(context, report["counts"])
     archive_id = report["id"] + (target.NO_APPS if context.no_apps else "")
     resuming = target.is_resuming(context.client, archive_id)
     warn = recording(context.warn, report["warnings"])

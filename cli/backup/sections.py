@@ -1,4 +1,4 @@
-"""The sections of a backup archive (settings, databases, files, apps), and their save and restore interface."""
+"""The sections of a backup archive, and their interface for saving and restoring."""
 
 from __future__ import annotations
 
@@ -18,13 +18,16 @@ SECTIONS: tuple[str, ...] = (
 
     "databases",
 
+    "volumes",
+
     "files",
 
     "apps",
 )  # fmt: skip
 """Modules of this package, in the order of saving and restoring. An archive stores these names.
 
-Files follow databases, so that a file that a saved row refers to is saved too. Apps start last, with their data.
+Volumes and files follow databases, and files follow volumes, so that a file that a saved row refers to is saved too.
+Apps start last, with their data.
 """
 
 NAMES_SHOWN = 20
@@ -45,6 +48,7 @@ class Context:
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
     no_apps: bool = False  # restore as `cli.backup.drill` describes
     omissions: list[str] = field(default_factory=list)
+    apps_lacking_volumes: set[str] = field(default_factory=set)  # they are saved as stopped
 
     def warn_of_omission(self, text: str) -> None:
         """Warn that the archive lacks something that the mesh has, which makes it incomplete."""

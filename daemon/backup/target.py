@@ -51,6 +51,7 @@ async def _holds(core: NodeCore, instances: Instances) -> list[str]:
     state, sealed = core.ledger.state, SealedSecrets(core.ledger, core.keys)
     kinds: dict[str, Iterable[str]] = {
         "apps": state.apps,
+        "volumes of apps": state.volumes.apps,
         "secrets": (name for name in state.secrets if ":" not in name),
         "secrets of apps": AppSecrets(core.ledger, sealed).apps(),
         "S3 access keys": (name.removeprefix(USER_KEY) for name in state.secrets if name.startswith(USER_KEY)),

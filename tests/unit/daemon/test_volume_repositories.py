@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from contextlib import asynccontextmanager
 
 import httpx
@@ -26,6 +27,7 @@ from mesh.errors import (
 from storage.objects.incoming import streamed
 from storage.objects.objects import Objects
 from tests.tools.folder_repository import allow
+from tests.tools.restic import require_restic
 from tests.unit.storage.fake_files import fake_files
 from tests.unit.storage.s3_server import MemoryCopies
 
@@ -267,3 +269,28 @@ async def test_a_client_that_disconnects_does_not_end_the_job(store):
             await client.post(path_of("index", large), content=broken_off())
         assert (await client.get(path_of("data", large))).content == large
     assert len(store.stored()) == 1
+
+
+@pytest.mark.soak
+@pytest.mark.slow
+async def test_restic_saves_prunes_checks_and_restores_and_is_stopped_when_fenced(store, tmp_path):
+    require_restic()
+    (source := tmp_path / "source").mkdir()
+
+    async def restic(*words, check_write=allow):
+        async with store.repositories.serve("app", check_write=check_write) as served:
+            environment = {"RESTIC_REPOSITORY": served.url, "PATH": os.environ["PATH"]}
+            command = ["restic", "--insecure-no-password", "--no-cache", "--quiet", *words]
+            await trio.run_process(command, env=environment, cwd=source)
+
+    await restic("init")
+    for _ in range(2):
+        (source / "a").write_bytes(content := os.urandom(20 << 20))
+        await restic("backup", ".")
+    await restic("forget", "--keep-last", "1", "--prune")
+    assert store.files.buckets()[0].size_bytes < 21 << 20
+    await restic("check", "--read-data", check_write=None)
+    await restic("restore", "latest", "--target", str(tmp_path / "out"), check_write=None)
+    assert (tmp_path / "out" / "a").read_bytes() == content
+    with pytest.raises(RefusedError, match="read-only"):
+        await restic("backup", ".", check_write=None)

@@ -85,7 +85,8 @@ def test_an_app_finds_its_volume_in_a_restored_mesh(tmp_path):
         run(node, "backup", "extract", archive, "--volume", "wiki/data", "-o", tmp_path / "out")
         assert (tmp_path / "out" / "note").read_bytes() == CONTENT
     with new_mesh() as mesh:
-        assert run(node := mesh.nodes[0], "backup", "restore", archive, "--json").json["warnings"] == []
+        node = mesh.nodes[0]
+        assert run(node, "backup", "restore", archive, "--json").json["warnings"] == []
         assert read(node, "wiki", "/data/found") == b"found note"
         assert read(node, "wiki", "/data/note") == CONTENT
 

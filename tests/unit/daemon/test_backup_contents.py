@@ -25,6 +25,7 @@ from consensus.ledger.ledger_sites import SiteRecord
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultSnapshot
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
+from consensus.ledger.volume_records import AppVolumes, VolumesSnapshot
 from daemon.backup import saving
 from daemon.backup.secret_kinds import TREATMENTS, treatment_of
 from daemon.files.remotes.login import RemoteLogin
@@ -53,11 +54,16 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
     Domain: ("name app by_command", {"index": DERIVED}),
     SiteRecord: ("app provider name workspace site_id url project", {"published_ms": HISTORY}),
     PackageLock: ("key files notes", {"created_ms": HISTORY}),
+    VolumesSnapshot: ("apps", {"leftovers": NODES, "outcomes dead_repositories": HISTORY}),
+    AppVolumes: (
+        "app node volumes",
+        {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem": NODES},
+    ),
     RemoteRecord: ("name kind settings prefix cap_bytes added_ms", {}),
 }
 """For each record: the fields that are saved, and those that are left out, by reason."""
 
-PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages"}
+PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages", "volumes"}
 PARTS_LEFT_OUT = {
     "ports": DERIVED,  # from the manifests of the restored releases
     **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),

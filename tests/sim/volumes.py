@@ -321,7 +321,7 @@ class World:
         elif 0.07 < dice < 0.075:
             self.deploy()
         elif 0.08 < dice < 0.085:
-            self.drain(other, self.rng.random() < 0.3)
+            self.drain(other, self.rng.random() < 0.15)
 
     def drain(self, node, is_on):
         self.script.say(ChangeMember(node.id, None, None, is_on, None, None, None, None, None))

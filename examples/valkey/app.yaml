@@ -1,0 +1,9 @@
+# Valkey, a Redis-compatible store. Apps with `uses: [valkey]` reach it at valkey:6379. See docs/services.md.
+name: valkey
+kind: service
+port: 6379
+packages: [valkey-server]
+command: valkey-server valkey.conf --port $PORT
+volumes:
+  data: {path: data}
+resources: {cpu: 0.5, memory: 256Mi}

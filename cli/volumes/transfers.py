@@ -16,7 +16,7 @@ from cli.volumes.listing import size_text
 from cli.volumes.names import path_of, split_name
 from cli.volumes.operations import SILENCE_S, follow, last_line
 from daemon.client import Client, segment
-from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError, UsageError
+from mesh.errors import FailedError, FreecloudError, MissingError, RefusedError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import VolumeExported
@@ -42,7 +42,15 @@ def export(options: argparse.Namespace) -> int:
     if options.set_aside is not None:
         name, folder = _set_aside_folder(client, app, name, options.set_aside)
     else:
-        name = _existing(_volumes_of(client, app), app, name)
+        volume = _existing(_volumes_of(client, app), app, name)
+        name = volume["name"]
+        if number is None and volume["snapshot"] and not volume["node_up"]:
+            raise UnavailableError(
+                f"cannot export the current content of {app}/{name}",
+                why=f"its node {volume['node']} is not reachable",
+                hint=f"to export its last snapshot, add --snapshot {volume['snapshot']}",
+                code="volume.node-down",
+            )
     if number is None and folder is None:
         lines = client.lines("POST", path_of(app, "snapshots"), body={"reason": "backup"}, timeout=SILENCE_S)
         number = last_line(lines, app)["snapshot"]
@@ -68,9 +76,9 @@ def _volumes_of(client: Client, app: str) -> list[Volume]:
     return [each for each in listed["volumes"] if each["app"] == app]
 
 
-def _existing(volumes: list[Volume], app: str, name: str | None) -> str:
+def _existing(volumes: list[Volume], app: str, name: str | None) -> Volume:
     names = ", ".join(f"{app}/{each['name']}" for each in volumes)
-    found = [each["name"] for each in volumes if name in (None, each["name"])]
+    found = [each for each in volumes if name in (None, each["name"])]
     if not found:
         hint = f"there is {names}" if names else "see `freecloud volumes list`"
         raise MissingError(f"volume {app if name is None else f'{app}/{name}'!r} not found", hint=hint)
@@ -161,7 +169,7 @@ def import_volume(options: argparse.Namespace) -> int:
     volumes = _volumes_of(client, app)
     if name is None and not volumes:
         raise MissingError(f"no volumes of an app {app!r} found", hint="to create one, name it as APP/NAME")
-    name = name or _existing(volumes, app, None)
+    name = name or _existing(volumes, app, None)["name"]
     volume = next((each for each in volumes if each["name"] == name), None)
     with ExitStack() as stack:
         content = _content(options.source, volume, stack)

@@ -136,10 +136,11 @@ class Progress:
     def _step(self, kind: OperationKind, phase: Phase) -> str:
         node = self.line["node"]
         filling = "unpacking the archive" if kind is OperationKind.IMPORT else "copying the snapshot"
+        is_used = bool(specs_of(current_view(self._services), self._app))
         return {
             Phase.SAVING: "taking a snapshot",
             Phase.COPYING: f"{filling} on {node}",
-            Phase.STOPPING: "stopping the app and taking a final snapshot",
+            Phase.STOPPING: "stopping the app and taking a final snapshot" if is_used else "closing the volumes",
             Phase.FINISHING: f"copying the last changes to {node}" if kind is OperationKind.MOVE else "switching over",
         }[phase]
 

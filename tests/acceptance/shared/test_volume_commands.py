@@ -55,7 +55,7 @@ def test_notes_survive_a_restart_a_restore_an_import_a_move_and_the_apps_removal
     assert notes() == "one"
     volumes("export", "notes/data", "--snapshot", replaced, "-o", tmp_path / "notes.tar")
     with tarfile.open(tmp_path / "notes.tar") as archive:
-        archive.extractall(tmp_path / "copy")
+        archive.extract("notes.db", tmp_path / "copy")
     with closing(sqlite3.connect(tmp_path / "copy" / "notes.db", isolation_level=None)) as database:
         database.execute("INSERT INTO notes VALUES ('three')")
     imported = volumes("import", "notes", tmp_path / "copy")

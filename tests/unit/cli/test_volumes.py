@@ -12,7 +12,7 @@ from cli.volumes import operations, packing, transfers
 from daemon.sending import body_of
 from mesh.errors import FailedError, FreecloudError, UnreachableError, UsageError
 
-VOLUME = {"app": "notes", "name": "data", "is_file": False, "path": "data"}
+VOLUME = {"app": "notes", "name": "data", "is_file": False, "path": "data", "snapshot": 6, "node_up": True}
 DONE = {"phase": "done", "text": "done", "snapshot": 7, "replaced": None, "downtime_s": None, "warnings": []}
 
 
@@ -82,6 +82,14 @@ def test_an_export_refuses_a_target_that_cannot_be_a_file(client, tmp_path, targ
     with pytest.raises(UsageError):
         volumes("export", "notes", "-o", target, "--force")
     assert client.requests == []
+
+
+def test_an_export_does_not_fall_back_to_an_old_snapshot_by_itself(client):
+    client.volumes = [VOLUME | {"node": "n1", "node_up": False}]
+    with pytest.raises(FreecloudError) as caught:
+        volumes("export", "notes")
+    assert "--snapshot 6" in caught.value.hint
+    assert volumes("export", "notes", "--snapshot", "6") == 0
 
 
 def test_an_export_to_stdout_that_breaks_between_two_files_is_not_a_valid_archive(client, capsysbinary):

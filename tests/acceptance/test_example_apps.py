@@ -4,6 +4,8 @@ import json
 import re
 import shutil
 import subprocess
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -41,6 +43,19 @@ def page_on_all(nodes, app, path="/"):
 def test_flask_with_a_procfile(nodes):
     deploy(nodes[0], EXAMPLES / "flask")
     assert page_on_all(nodes, "flask") == b"Hello from Flask\n"
+
+
+@pytest.mark.soak
+def test_notes_keeps_its_sqlite_database_in_the_next_release(nodes):
+    assert "warning" not in deploy(nodes[0], EXAMPLES / "notes").err
+    assert b"No notes yet" in page_on_all(nodes, "notes")
+    for text, status in (("milk+%3Cb%3E", 303), ("+", 400)):
+        with closing(HTTPConnection(nodes[1].addresses["ingress"], timeout=10)) as connection:
+            connection.request("POST", "/", f"text={text}", {"Host": "notes.localhost"})
+            assert connection.getresponse().status == status
+    assert nodes[2].run("apps", "set", "notes", "env.TITLE=Shopping").status == 0
+    page = page_on_all(nodes, "notes")
+    assert (b"<h1>Shopping" in page, page.count(b"milk &lt;b&gt;")) == (True, 1)
 
 
 @pytest.mark.soak

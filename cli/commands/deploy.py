@@ -16,10 +16,12 @@ from cli.options import client_of, common, read_text
 from cli.project.app_secrets import set_app_secrets
 from cli.project.deployed_app import (
     check_database_kept,
+    find_app,
     own_secrets,
 )
 from cli.project.manifest_file import asks_for_database, find_manifest, renamed, warn_of_unused_files
 from cli.providers.connect import add_token_flags
+from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client
 from mesh.errors import FreecloudError, ManifestError, UpgradeNeeded, UsageError
 
@@ -75,7 +77,8 @@ def run(options: argparse.Namespace) -> int:
     if app != checked["name"]:
         text = renamed(text, app)
     if path is not None:
-        warn_of_unused_files(text, path, source, [*own_secrets(client, app), *values])
+        secrets = [*own_secrets(client, app), *values]
+        warn_of_unused_files(text, path, source, secrets, stored_settings(find_app(client, app)))
     if asks_for_database(text):
         check_database_kept(client, app)
     if not values and re.search(r"\b(bucket|database|secrets|env)\W?:", text):

@@ -20,10 +20,10 @@ from cli.project.deployed_app import (
     names_external_database,
     namesake_warnings,
     own_secrets,
-    stored_settings,
     stored_variables,
 )
 from cli.project.manifest_file import find_manifest
+from daemon.apps.detection.stored_settings import stored_settings
 from mesh.errors import ConflictError, RefusedError, UnavailableError, UsageError
 
 if TYPE_CHECKING:

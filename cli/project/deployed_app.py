@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli.project.app_secrets import set_app_secrets
+from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client, segment
 from mesh.errors import ConflictError, MissingError, UpgradeNeeded
 
@@ -34,14 +35,6 @@ def own_secrets(client: Client, name: str) -> list[str]:
         return set_app_secrets(client, name, {}, dry_run=True)["names"]
     except UpgradeNeeded:
         return []  # an older node stores no secrets of single apps
-
-
-def stored_settings(app: App | None) -> dict[str, str | None]:
-    """Return an app's stored settings, with None for a removed key. An older node has none."""
-    if app is None:
-        return {}
-    values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
-    return {**dict.fromkeys(app.get("removed_settings", ())), **values}
 
 
 def stored_variables(app: App | None) -> list[str]:

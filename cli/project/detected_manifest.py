@@ -22,6 +22,7 @@ from cli.project.deployed_app import (
 from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
 from cli.project.identity import with_project
 from daemon.apps.detection.rules import app_names, rules_of
+from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client
 from mesh.errors import ConflictError
 
@@ -50,8 +51,9 @@ def detected_manifest(options: argparse.Namespace, client: Client, folder: Path,
         check_same_project(app, folder)
     main = find_app(client, main_name) if main_name else None
     secrets = own_secrets(client, found["name"])
-    if variables := [*secrets, *values, *stored_variables(app)]:
-        detect = partial(detect, secrets=variables)
+    variables, stored = [*secrets, *values, *stored_variables(app)], stored_settings(app)
+    if variables or stored:
+        detect = partial(detect, secrets=variables, stored=stored)
         found = detect()
     if chooses(found, "database"):
         has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))

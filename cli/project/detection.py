@@ -74,7 +74,9 @@ def project_errors_first(folder: Path, name: str = "", process: str = "") -> Ite
         raise
 
 
-def manifest_advice(text: str, path: Path, source: Path, secrets: Collection[str]) -> list[str]:
+def manifest_advice(
+    text: str, path: Path, source: Path, secrets: Collection[str], stored: Mapping[str, str | None]
+) -> list[str]:
     """Compare a valid manifest with the files of its source folder, and return the warnings."""
     from daemon.apps.detection.advice import manifest_warnings
 
@@ -85,7 +87,7 @@ def manifest_advice(text: str, path: Path, source: Path, secrets: Collection[str
     texts: dict[str, str] = {}
     while True:
         try:
-            return manifest_warnings(Project(paths, texts), text, str(path), secrets)
+            return manifest_warnings(Project(paths, texts), text, str(path), secrets, stored)
         except TextsNeeded as needed:
             texts.update({name: _read(source / name, is_needed=False) for name in needed.paths})
 

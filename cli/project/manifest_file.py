@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from cli import output
@@ -55,17 +55,20 @@ def asks_for_database(text: str) -> bool:
     return any(value.lower() not in ("false", "no", "off", "null", "~", "") for value in values)
 
 
-def warn_of_unused_files(text: str, path: Path, source: Path, secrets: Collection[str] = ()) -> None:
+def warn_of_unused_files(
+    text: str, path: Path, source: Path, secrets: Collection[str], stored: Mapping[str, str | None]
+) -> None:
     """Name the project's files that a valid manifest does not use, with the lines that would, and its local data.
 
     Args:
         secrets: The names of the app's own secrets.
+        stored: The app's stored settings, with None for a removed key.
     """
     from cli.project.detection import manifest_advice
 
     if packages := uninstalled_packages(text, source):
         output.warn(f"the packages of {packages} will not be installed; add `install: {packages}` to {path}")
-    for warning in manifest_advice(text, path, source, secrets) if source.is_dir() else ():
+    for warning in manifest_advice(text, path, source, secrets, stored) if source.is_dir() else ():
         output.warn(warning)
 
 

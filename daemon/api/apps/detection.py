@@ -29,11 +29,14 @@ DETECT = schema(
 async def detect_app(call: Call) -> Detection:
     from daemon.apps.detection.detect import detect  # loaded on first use, to keep an idle node small
     from daemon.apps.detection.rules import app_names, newest_rules, rules_of
+    from daemon.apps.detection.stored_settings import stored_settings
 
     request = await json_of(call, DETECT)
     name, process, state = request.get("name") or "", request.get("process") or "", call.services.ledger.state
     existing = next((one for one in app_names(request["folder"], name, process) if one in state.apps), "")
     newest = newest_rules(state.mesh.feature_level if state.mesh else None)
+    app = app_document(call.services, existing) if existing else None
+    is_own = existing == next(iter(app_names(request["folder"], name, process)), "")  # and not the main app
     work = partial(
         detect,
         request["folder"],
@@ -41,7 +44,8 @@ async def detect_app(call: Call) -> Detection:
         strings_of(request, "texts"),
         name=name,
         process=process,
-        rules=rules_of(app_document(call.services, existing) if existing else None, newest),
+        rules=rules_of(app, newest),
+        stored=stored_settings(app if is_own else None),
         newest_rules=newest,
         database=request.get("database") is not False,
     )

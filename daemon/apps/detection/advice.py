@@ -4,28 +4,33 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Any
 
+from daemon.apps.detection.completion import BUILD_MIGRATES, COMMAND_KEYS, build_migration
 from daemon.apps.detection.config_files import items, parse_yaml, string, table
 from daemon.apps.detection.detect import Request, make_draft
 from daemon.apps.detection.languages import COMMANDS
-from daemon.apps.detection.local_data import local_data_warnings
-from daemon.apps.detection.manifest_text import ordered, shown
+from daemon.apps.detection.manifest_text import ordered, shown, yaml_of
 from daemon.apps.detection.project import RULES, Draft, Project, Value
 from daemon.apps.detection.versions import choose_version, names_version
+from daemon.apps.detection.volume_advice import Settings, local_data_warnings
 from mesh.errors import UsageError
 
 PLATFORM_FILES = ("render.yaml", "render.yml", "app.json")
 OPTIONAL_KEYS = {"versions": "packages", "database": "DATABASE_URL", "build": "", "release_command": "", "health": ""}
+OPTIONAL_KEYS |= {"volumes": ""}
 """The keys that a manifest may lack, each with the key or variable that can take its place."""
 
 
-def manifest_warnings(project: Project, text: str, path: str, secrets: Collection[str]) -> list[str]:
+def manifest_warnings(
+    project: Project, text: str, path: str, secrets: Collection[str], stored: Mapping[str, str | None]
+) -> list[str]:
     """Give the lines that a valid manifest lacks, and warn of data in local files. Nothing here stops a deploy.
 
     Args:
         secrets: The names of the app's own secrets.
+        stored: The app's stored settings, with None for a removed key.
 
     Raises:
         TextsNeeded: The contents of more files are needed.
@@ -36,11 +41,14 @@ def manifest_warnings(project: Project, text: str, path: str, secrets: Collectio
     languages = _languages(manifest, install)
     variables = {*secrets, *table(manifest.get("env"))}
     variables |= {string(name) for key in ("secrets", "generated_secrets") for name in items(manifest.get(key))}
-    has_database = _is_on(manifest.get("database")) or "DATABASE_URL" in variables
+    named = {*manifest, *(f"{key}.{entry}" for key, value in manifest.items() for entry in table(value))}
+    kept = {key: value for key, value in stored.items() if key not in named}
+    settings = Settings(manifest, kept, variables)
     try:
         if languages and manifest.get("runtime") != "static":
-            has_bucket = _is_on(manifest.get("bucket"))
-            warnings += local_data_warnings(inner, languages[0], has_database=has_database, has_bucket=has_bucket)
+            warnings += local_data_warnings(project, inner, languages[0], settings, path)
+        if settings.volumes:
+            warnings += _migration_warnings(project, manifest | kept, path)
         if lines := _version_lines([inner, project], manifest, languages):
             warnings.append(f"the app runs on each node's own version; to use the project's, add {lines} to {path}")
         if (
@@ -49,11 +57,20 @@ def manifest_warnings(project: Project, text: str, path: str, secrets: Collectio
             and inner.first("pyproject.toml")
         ):
             warnings.append(f"pip installs the packages; to use uv, set `install: {inner.prefix}uv.lock` in {path}")
-        if (file := project.first(*PLATFORM_FILES)) and (lines := _platform_lines(project, manifest, file, variables)):
+        if (file := project.first(*PLATFORM_FILES)) and (
+            lines := _platform_lines(project, manifest | kept, file, variables)
+        ):
             warnings.append(f"{file} is not used, because there is a manifest; to apply it, add {lines} to {path}")
     except UsageError as error:
         warnings.append(f"cannot compare {path} with the project's other files: {error.what}")
     return warnings
+
+
+def _migration_warnings(project: Project, keys: dict[str, Any], path: str) -> list[str]:
+    command = build_migration(project, *(string(keys.get(key)) for key in COMMAND_KEYS))
+    if command and not keys.get("release_command"):
+        return [f"{BUILD_MIGRATES}; add `release_command: {yaml_of(command)}` to {path}"]
+    return [] if command is None else [f"{BUILD_MIGRATES}; run it in `release_command` too"]
 
 
 def _languages(manifest: dict[str, Any], install: str) -> list[str]:
@@ -81,7 +98,7 @@ def _version_lines(folders: list[Project], manifest: dict[str, Any], languages: 
 def _platform_lines(project: Project, manifest: dict[str, Any], file: str, variables: Collection[str]) -> str:
     """Give the keys and variables that detection takes from a file, and that the manifest does not have."""
     try:
-        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), ()), RULES)
+        draft = make_draft(project, Request("", string(manifest.get("name")), "", True, (), (), {}), RULES)
     except UsageError as error:
         if error.stable_code != "detect.unknown":
             raise
@@ -99,7 +116,3 @@ def _platform_lines(project: Project, manifest: dict[str, Any], file: str, varia
         elif key in OPTIONAL_KEYS and not {key, OPTIONAL_KEYS[key]} & {*manifest, *variables}:
             lacking[key] = value
     return ", ".join(f"`{key}: {shown(value)}`" for key, value in lacking.items() if value)
-
-
-def _is_on(value: object) -> bool:
-    return bool(value) and string(value).lower() not in ("false", "no", "off", "null", "~")

@@ -7,7 +7,15 @@ import re
 from collections.abc import Collection
 
 from daemon.apps.detection import go_app, node_app
-from daemon.apps.detection.build_steps import Step, joined, read_steps, sort_steps, without_runner
+from daemon.apps.detection.build_steps import (
+    Step,
+    is_repeatable,
+    joined,
+    read_steps,
+    sort_steps,
+    standalone,
+    without_runner,
+)
 from daemon.apps.detection.config_files import read_json
 from daemon.apps.detection.database_steps import MIGRATION
 from daemon.apps.detection.languages import COMMANDS
@@ -19,6 +27,7 @@ from daemon.apps.detection.sources import read_sources
 from daemon.apps.detection.versions import allow_other_nodejs, choose_version
 
 COMMAND_KEYS = ("build", "command", "release_command")
+BUILD_MIGRATES = "the build's migration does not reach a database on a volume, because a build sees no volume"
 
 
 def complete(
@@ -55,7 +64,7 @@ def complete(
         if service.file and draft.pairs("resources").get("memory") == "256Mi":
             draft.reserve("512Mi", f"the platform of {service.file} gives an app as much")
     apply_variables(draft, service, secrets)
-    if service.is_worker:
+    if service.is_worker or service.is_private:
         draft.choices.pop("sticky", None)
     commands = " ".join(map(draft.text, COMMAND_KEYS))
     for language, sign in COMMANDS.items():
@@ -78,6 +87,29 @@ def add_setup(draft: Draft, folder: str = ".") -> None:
             why = f"`install:` names one file and {chosen} was chosen"
             why = why if draft.language in ("python", "nodejs") else f"this is {draft.summary}"
             draft.warnings.append(f"the packages of {other} are not installed, because {why}")
+
+
+def migrate_volume(project: Project, draft: Draft) -> None:
+    """Repeat the build's migration in the release command, because a build sees no volume."""
+    command = build_migration(project, *map(draft.text, COMMAND_KEYS))
+    if command and "release_command" not in draft.choices:
+        draft.choose("release_command", command, "it migrates the database on the volume, which a build cannot reach")
+    elif command is not None:
+        draft.warnings.append(f"{BUILD_MIGRATES}; run it in `release_command` too")
+
+
+def build_migration(project: Project, build: str, *others: str) -> str | None:
+    """Return the migration that only the build runs: empty if it is not safe to repeat, and None if there is none."""
+
+    def migrations(command: str) -> list[Step]:
+        steps = read_steps(project, ".", re.sub(r"\bnpm start\b", "npm run start", command))
+        return [
+            one for one in steps if any(MIGRATION.search(line[:1000]) for line in (one.text, one.unmoved, *one.body))
+        ]
+
+    if not (found := migrations(build)) or any(map(migrations, others)):
+        return None
+    return joined(standalone(found)) if all(map(is_repeatable, found)) else ""
 
 
 def _move_migrations(project: Project, draft: Draft) -> None:

@@ -9,17 +9,18 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from daemon.apps.detection import app_json, render_yaml
-from daemon.apps.detection.completion import add_setup, complete
+from daemon.apps.detection.completion import add_setup, complete, migrate_volume
 from daemon.apps.detection.languages import MORE_MARKERS, by_language
-from daemon.apps.detection.local_data import local_data_warnings
 from daemon.apps.detection.manifest_text import manifest_text, ordered, shown
 from daemon.apps.detection.procfile import parse_procfile
 from daemon.apps.detection.project import INDEX_FILES, MARKERS, PROCFILES, RULES, Draft, Project, TextsNeeded
 from daemon.apps.detection.service import Service
 from daemon.apps.detection.stored_settings import apply_stored
 from daemon.apps.detection.versions import names_version
+from daemon.apps.detection.volume_advice import Settings, local_data_warnings
 from daemon.documents.detection import Detection
 from mesh.errors import UsageError
+from scheduler.manifest.manifest import DEFAULT_PORT
 
 NAME_LENGTH_MAX = 40
 
@@ -35,6 +36,7 @@ class Request(NamedTuple):
     database: bool
     arguments: Sequence[str] | None
     secrets: Collection[str]
+    stored: Mapping[str, str | None]
 
 
 def detect(
@@ -65,16 +67,18 @@ def detect(
         rules: The version of the rules to apply.
         newest_rules: The highest version that the mesh supports. A warning gives the keys that it would change.
         secrets: The names of the app's own secrets, which no warning needs to ask for.
-        stored: The app's stored settings, which a saved manifest must not undo. None stands for a removed key.
+        stored: The app's stored settings, with None for a removed key. A saved manifest must not undo them.
 
     Raises:
         UsageError: A file has a mistake, or nothing shows how to start the app.
     """
-    project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets)
+    project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets, stored or {})
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
-        is_current = rules == RULES
-        draft = make_draft(project, request, rules) if is_current else _earlier_draft(project, request, newest_rules)
+        if rules == RULES:
+            draft = make_draft(project, request, rules)
+        else:
+            draft = _earlier_draft(project, request, rules, newest_rules)
     except TextsNeeded as needed:
         return {
             "manifest": None,
@@ -86,7 +90,8 @@ def detect(
             "warnings": [],
             "wanted": needed.paths,
         }
-    apply_stored(draft, stored or {})
+    if arguments is None:
+        apply_stored(draft, request.stored)
     return {
         "manifest": manifest_text(draft.choices, rules),
         "name": draft.text("name"),
@@ -137,7 +142,7 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
     procfile = project.first(*PROCFILES)
     entries = parse_procfile(project.text(procfile), procfile) if procfile else {}
     commands = {kind: entry.command for kind, entry in entries.items()}
-    blueprint = render_yaml.Blueprint(project if rules > 1 else Project((), {}))
+    blueprint = render_yaml.Blueprint(project if rules > 1 else Project((), {}), rules)
     files = dict.fromkeys(commands, procfile) | dict.fromkeys(blueprint.apps, blueprint.file)
     files.pop("release", None)
     main = next((kind for kind in ("web", "worker", *files) if kind in files), "")
@@ -157,6 +162,12 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
         draft.choose("name", name_from(folder, chosen if chosen != main else ""), "from the folder's name")
     if service.is_worker and "runtime" not in draft.choices:
         draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
+    if service.is_private:
+        draft.choose("kind", "service", f"it is a private service in {service.file}, so it gets no URL")
+        draft.warnings.append(
+            f"another app reaches this service at {draft.text('name')}:{DEFAULT_PORT} after "
+            f"`freecloud apps set APP uses={draft.text('name')}`"
+        )
     if chosen == main and "release" in commands and service.language != "static":
         draft.choose("release_command", commands["release"], f"release in {procfile}")
     owner = blueprint.first_user(service.database) if service.database else main  # of the database
@@ -173,28 +184,40 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
             f"deploy another app for each{_suggestion(draft, name, others[0], request.arguments)}"
         )
     if "runtime" not in draft.choices:
-        has_database = draft.has_database and not draft.ignores_database
-        draft.warnings += local_data_warnings(inner, draft.language, has_database=has_database)
+        _check_local_data(project, inner, draft, request)
     draft.warnings = [
         re.sub(r"(--app|exec|set|unset) NAME\b", rf"\1 {draft.text('name')}", text) for text in draft.warnings
     ]
     return draft
 
 
-def _earlier_draft(project: Project, request: Request, newest_rules: int) -> Draft:
-    """Apply the first rules, and tell the user what the current ones would change."""
+def _check_local_data(project: Project, inner: Project, draft: Draft, request: Request) -> None:
+    """Warn of data that no volume keeps, and migrate a database that is on one."""
+    keys = {key: "true" if value is True else value for key, (value, _) in draft.choices.items()}
+    secrets = [*request.secrets, *["DATABASE_URL"] * (not request.database)]
+    settings = Settings(keys, request.stored, secrets)
+    settings.has_database &= not draft.ignores_database
+    if settings.volumes and not settings.has_database:
+        migrate_volume(project, draft)
+    file = "app.yaml" if request.arguments is None else ""
+    draft.warnings += local_data_warnings(project, inner, draft.language, settings, file)
+
+
+def _earlier_draft(project: Project, request: Request, rules: int, newest_rules: int) -> Draft:
+    """Apply earlier rules, and tell the user what the current ones would change."""
     problem = newer = None
+    may_opt_in = newest_rules > rules
     try:
-        newer = make_draft(project, request, RULES)
+        newer = make_draft(project, request, newest_rules if may_opt_in else RULES)
     except UsageError as error:
         problem = error
     try:
-        draft = make_draft(project, request, 1)
+        draft = make_draft(project, request, rules)
     except UsageError as error:
         if newer is None:
             raise
         hint = "to use the current detection rules, which recognize the project, run `freecloud init`"
-        hint = hint if newest_rules > 1 else "upgrade every node to deploy this kind of project; " + error.hint
+        hint = hint if may_opt_in else "upgrade every node to deploy this kind of project; " + error.hint
         raise UsageError(error.what, why=error.why, hint=hint, code=error.stable_code) from error
     name = draft.text("name")
     if newer is None:
@@ -202,7 +225,7 @@ def _earlier_draft(project: Project, request: Request, newest_rules: int) -> Dra
         draft.warnings.append(f"{name} keeps its earlier detection rules; the current ones stop at: {problem.what}")
     elif lines := changed_lines(draft, newer):
         how = f"{name} keeps the detection rules of its first deploy; to opt in to these settings, run `freecloud init`"
-        if newest_rules == 1:
+        if not may_opt_in:
             how = "the mesh is too old for these settings; to get them, upgrade every node and run `freecloud init`"
         draft.warnings.append(f"{how}: {', '.join(f'`{line}`' for line in lines)}")
     return draft

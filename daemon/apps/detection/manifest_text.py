@@ -10,7 +10,7 @@ from daemon.apps.detection.project import Choice, Value
 
 ORDER = (
     "name", "kind", "runtime", "versions", "packages", "install", "build", "root", "spa", "command", "release_command",
-    "database", "env", "generated_secrets", "sticky", "health", "resources",
+    "database", "volumes", "env", "generated_secrets", "sticky", "health", "resources",
 )  # fmt: skip
 
 SUGGESTIONS = {
@@ -27,6 +27,14 @@ _PLAIN_ITEM = re.compile(r"(?!null$)[a-z0-9_./][a-z0-9_./-]*", re.I | re.ASCII)
 _SENSITIVE = re.compile(r"SECRET|PASS|TOKEN|KEY|CREDENTIAL", re.I)
 
 
+class Written(str):
+    """A value that is already written as YAML."""
+
+
+def volumes_text(volumes: Mapping[str, dict[str, str]]) -> Written:
+    return Written("{" + ", ".join(f"{_item(name)}: {yaml_of(keys)}" for name, keys in volumes.items()) + "}")
+
+
 def ordered(choices: Mapping[str, Choice]) -> list[tuple[str, Choice]]:
     return [(key, choices[key]) for key in ORDER if key in choices]
 
@@ -37,6 +45,7 @@ def manifest_text(choices: Mapping[str, Choice], rules: int) -> str:
         lines += [f"# {_escaped(reason)}", f"{key}: {yaml_of(value)}"]
     unfit: tuple[str, ...] = ("domains", "health") if "kind" in choices else ()
     unfit += ("health", "database", "bucket", "secrets") if "runtime" in choices else ()
+    unfit += ("replicas",) if "volumes" in choices else ()
     lines += ["", "# Other keys that you may want:"]
     lines += [f"# {key}: {example}" for key, example in SUGGESTIONS.items() if key not in (*choices, *unfit)]
     return "\n".join(lines) + "\n"
@@ -48,7 +57,8 @@ def yaml_of(value: Value) -> str:
         return "{" + ", ".join(f"{_item(key)}: {_item(text)}" for key, text in value.items()) + "}"
     if isinstance(value, list):
         return "[" + ", ".join(map(_item, value)) + "]"
-    return value if isinstance(value, str) and _PLAIN.fullmatch(value) else _quoted(value)
+    is_plain = isinstance(value, Written) or (isinstance(value, str) and _PLAIN.fullmatch(value))
+    return str(value) if is_plain else _quoted(value)
 
 
 def shown(value: Value) -> str:

@@ -19,8 +19,9 @@ INDEX_FILES = ("index.html", "public/index.html")
 MARKERS = (*PROCFILES, *PYTHON_FILES, "package.json", *INDEX_FILES)
 """Under the first rules, a project must have one of these files."""
 
-RULES = 2
+RULES = 3
 """The version of the current rules. Version 2 adds runtime versions, uv, Go, render.yaml and app.json.
+Version 3 adds the disks and private services of render.yaml.
 
 An app keeps the rules with which it was first deployed, so that an upgrade of freecloud does not change how it runs.
 """

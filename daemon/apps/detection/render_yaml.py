@@ -5,6 +5,7 @@ Source: Render's Blueprint YAML Reference.
 
 from __future__ import annotations
 
+import posixpath
 import re
 from typing import Any
 
@@ -16,6 +17,7 @@ from mesh.errors import UsageError
 
 FILES = ("render.yaml", "render.yml")
 ENTRIES_MAX = 200
+PROJECT_FOLDER = "/opt/render/project/src"
 
 LANGUAGES = {"python": "python", "python3": "python", "node": "nodejs", "nodejs": "nodejs", "golang": "go"}
 DATABASE_PARTS = {"connectionString": URL, "connectionPoolString": URL, "host": "FREECLOUD_DB_HOST"}
@@ -33,7 +35,7 @@ ACCOUNT_KEYS = (
 """Keys about billing and about when Render deploys. They do not change how an app runs."""
 
 ADVICE = {
-    "disk": "files there are lost with the replica",
+    "disk": "files there are lost with the replica; use `volumes:` in app.yaml",
     "numInstances": "use `replicas:` in app.yaml",
     "scaling": "use `autoscale:` in app.yaml",
     "domains": "use `domains:` in app.yaml",
@@ -56,12 +58,16 @@ _SERVERS = (
 class Blueprint:
     """The services of a project's render.yaml.
 
+    Args:
+        rules: The version of the detection rules.
+
     Raises:
         UsageError: The file is not valid YAML.
     """
 
-    def __init__(self, project: Project) -> None:
+    def __init__(self, project: Project, rules: int) -> None:
         self._project = project
+        self._rules = rules
         self.file = project.first(*FILES)
         top = parse_yaml(project.text(self.file), self.file) if self.file else {}
         projects = _entries(top, "projects")
@@ -78,7 +84,7 @@ class Blueprint:
             raise mistake(self.file, line, "services must be a list of mappings", "start each with `- type: web`")
         self.apps: dict[str, dict[str, Any]] = {}
         """The services that can become apps, by process type. The main one is first, and is `web` or `worker`."""
-        for entry in sorted(filter(_is_app, self._services), key=_rank):
+        for entry in sorted(filter(self._is_app, self._services), key=_rank):
             own = re.sub(r"[^a-z0-9_]+", "-", _name(entry).lower())[:30].strip("-")
             kind = own if self.apps else "worker" if _type(entry) == "worker" else "web"
             self.apps[kind if kind not in (*self.apps, "", "release") else f"service{len(self.apps) + 1}"] = entry
@@ -89,6 +95,7 @@ class Blueprint:
         runtime = _runtime(entry)
         service.language = LANGUAGES.get(runtime, runtime)
         service.is_worker = _type(entry) == "worker" and runtime != "static"
+        service.is_private = _type(entry) == "pserv" and runtime != "static"
         service.folder = self._folder(".", string(entry.get("rootDir")).strip("/"), "rootDir")
         if not any(path.startswith(f"{service.folder}/") for path in self._project.all_paths) and service.folder != ".":
             why = f"rootDir of service {_name(entry)} in {self.file} names it"
@@ -103,7 +110,9 @@ class Blueprint:
         if hook := _command(entry, "initialDeployHook"):
             service.leave_to_user("initialDeployHook", joined([Step(service.folder, hook)]))
         for key in entry:
-            if key not in (*READ_KEYS, *ACCOUNT_KEYS) and not key.startswith("docker"):
+            if key == "disk" and self._rules > 2 and runtime != "static":
+                _read_disk(merged(entry[key]), service)
+            elif key not in (*READ_KEYS, *ACCOUNT_KEYS) and not key.startswith("docker"):
                 service.left_out.append(key[:60] + (f" ({ADVICE[key]})" if key in ADVICE else ""))
         service.left_out += [f"the database {_name(one)}" for one in self._databases if _name(one) != used]
         service.left_out += self.other_parts()
@@ -119,9 +128,13 @@ class Blueprint:
         for entry in self._services:
             if _type(entry) == "cron":
                 parts.append(f"the cron job {_name(entry)} (use `cron:` in app.yaml)")
-            elif not _is_app(entry):
+            elif not self._is_app(entry):
                 parts.append(f"the {_type(entry)[:30]} service {_name(entry)}")
         return parts
+
+    def _is_app(self, entry: dict[str, Any]) -> bool:
+        types = ("web", "worker", "static", "static_site", *["pserv"] * (self._rules > 2))
+        return _type(entry) in types and _runtime(entry) != "image"
 
     def _folder(self, base: str, path: str, key: str) -> str:
         if folder := inner_folder(base, path or "."):
@@ -201,13 +214,20 @@ def _command(entry: dict[str, Any], key: str) -> str:
     return "" if command in ("null", "~") else command
 
 
-def _is_app(entry: dict[str, Any]) -> bool:
-    """Private services are not apps, because every app with a port can be reached through the ingress."""
-    return _type(entry) in ("web", "worker", "static", "static_site") and _runtime(entry) != "image"
+def _read_disk(disk: dict[str, Any], service: Service) -> None:
+    """Take a disk as a volume if it is mounted in the project's folder."""
+    mount, size = posixpath.normpath(string(disk.get("mountPath")) or "/"), string(disk.get("sizeGB"))
+    if inside := re.fullmatch(rf"{PROJECT_FOLDER}/(\w[\w./ -]{{0,200}}|\.\w[\w./ -]{{0,200}})", mount, re.ASCII):
+        service.volume = {"path": inside[1]} | ({"size": f"{size}G"} if re.fullmatch("[1-9][0-9]{0,3}", size) else {})
+    else:
+        service.left_out.append(
+            f"the disk at {mount[:100]} (a volume is a folder in the project; make the app use one such as data/, and "
+            "run `freecloud apps set NAME 'volumes={data: {path: data}}'`)"
+        )
 
 
-def _rank(entry: dict[str, Any]) -> tuple[bool, bool, bool]:
-    return _type(entry) == "worker", _runtime(entry) == "static", _runtime(entry) == "docker"
+def _rank(entry: dict[str, Any]) -> tuple[bool, ...]:
+    return _type(entry) == "pserv", _type(entry) == "worker", _runtime(entry) == "static", _runtime(entry) == "docker"
 
 
 def _on_given_port(command: str) -> str:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from daemon.apps.detection.detect import name_from
 from daemon.apps.detection.project import RULES
 from mesh.errors import UsageError
-from scheduler.manifest.manifest import PACKAGES_LEVEL
+from scheduler.manifest.manifest import PACKAGES_LEVEL, VOLUMES_LEVEL
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
 def newest_rules(feature_level: int | None) -> int:
     """Return the highest version whose keys a mesh accepts."""
-    return RULES if (feature_level or 0) >= PACKAGES_LEVEL else 1
+    level = feature_level or 0
+    return RULES if level >= VOLUMES_LEVEL else 2 if level >= PACKAGES_LEVEL else 1
 
 
 def app_names(folder: str, name: str, process: str) -> list[str]:

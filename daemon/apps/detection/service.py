@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 
 from daemon.apps.detection.build_steps import Step, is_repeatable, is_setting, joined, sort_steps, standalone
 from daemon.apps.detection.database_steps import MIGRATION
+from daemon.apps.detection.manifest_text import volumes_text
 from daemon.apps.detection.project import Draft
 from daemon.apps.detection.versions import PIN_SYNTAX, VARIABLES, Wish
 
@@ -31,6 +32,8 @@ class Service:
         self.language = ""  # a key of `versions`, "static", or the platform's name for another runtime
         self.folder = "."  # in which the app starts
         self.is_worker = False
+        self.is_private = False  # only other apps connect to it
+        self.volume: dict[str, str] = {}  # the keys of a volume in place of its disk
         self.command = ""
         self.command_place = f"from {file}"
         self.build: list[Step] | None = None
@@ -103,6 +106,9 @@ def prepare(draft: Draft, service: Service) -> None:
         draft.ignores_database = service.env.get(URL, "").startswith(("sqlite", "file:"))
     if service.has_database:
         draft.add_database(f"{service.file} has a PostgreSQL database")
+    if service.volume:
+        why = f"the disk of {service.file}; the app has one replica, and stops briefly at each deploy"
+        draft.choose("volumes", volumes_text({"disk": service.volume}), why)
     draft.extend("env", service.env, f"from {service.file}")
     draft.extend("generated_secrets", service.generated, f"{service.file} asks for random values")
 

@@ -23,9 +23,9 @@ _USUAL = re.compile(
 )
 
 
-def read_sources(project: Project, language: str) -> dict[str, str]:
-    """Return the text of a few files in a language, without comment lines."""
-    suffix = re.compile(rf"\.({_SUFFIXES.get(language, '(?!)')})$")
+def read_sources(project: Project, language: str, *, with_go: bool = False) -> dict[str, str]:
+    """Return the text of a few files in a language, without comment lines. Go is read only on request."""
+    suffix = re.compile(rf"\.({'go' if with_go and language == 'go' else _SUFFIXES.get(language, '(?!)')})$")
 
     def rank(path: str) -> tuple[int, int, str]:
         is_usual = _USUAL.search(path) is not None

@@ -3,13 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from daemon.apps.detection.manifest_text import ORDER
 from daemon.apps.detection.project import Draft, Value
 
+if TYPE_CHECKING:
+    from daemon.documents.apps import App
+
 REASON = "from the app's stored settings"
 LISTS = ("packages", "generated_secrets")
 FLAGS = ("database", "spa", "sticky")
+
+
+def stored_settings(app: App | None) -> dict[str, str | None]:
+    """Return an app's stored settings, with None for a removed key. An older node has none."""
+    if app is None:
+        return {}
+    values = {each["key"]: each["value"] or "" for each in app.get("settings", ()) if each["origin"] == "stored"}
+    return {**dict.fromkeys(app.get("removed_settings", ())), **values}
 
 
 def apply_stored(draft: Draft, stored: Mapping[str, str | None]) -> None:
@@ -25,9 +37,9 @@ def apply_stored(draft: Draft, stored: Mapping[str, str | None]) -> None:
             if entry in draft.pairs(top) or (not entry and top in draft.choices):
                 removed.append(key)
                 draft.remove(top, entry) if entry else draft.choices.pop(top)
-        elif top == "env" or top not in ORDER:
+        elif top in ("env", "volumes") or top not in ORDER:
             kept.append(key)
-            draft.remove(top, entry)
+            draft.remove(top, entry) if entry else draft.choices.pop(top, None)
         else:
             written.append(key)
             reason = f"in part {REASON}" if entry else REASON

@@ -16,7 +16,7 @@ FALLBACK = "url = os.environ.get('DATABASE_URL', 'sqlite:///app.db')"
 
 
 def advice(folder, lines, secrets=()):
-    return "\n".join(manifest_advice(f"name: shop\n{lines}", folder / "app.yaml", folder, secrets))
+    return "\n".join(manifest_advice(f"name: shop\n{lines}", folder / "app.yaml", folder, secrets, {}))
 
 
 @pytest.mark.parametrize(

@@ -229,6 +229,8 @@ def test_a_public_secret_key_is_generated_and_debug_gets_a_warning():
     ("value", "expected"), [("other", ("other", "")), ("{engine: main}", ("my-shop", "main")), (None, ("", ""))]
 )
 def test_a_stored_database_replaces_the_detected_one(value, expected):
-    found = manifest(package("pg", scripts={"start": "x"}), stored={"database": value, "packages": "a>=1,<2, b"})
+    found = manifest(
+        package("pg", scripts={"start": "x"}), stored={"database": value, "packages": "a>=1,<2, b"}, arguments=None
+    )
     assert (found.database_app, found.engine) == expected
     assert found.packages.listed == (("a", ">=1,<2"), ("b", "*"))

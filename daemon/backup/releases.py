@@ -6,6 +6,7 @@ import base64
 from dataclasses import replace
 from typing import Any
 
+from consensus.ledger.ledger_ports import with_ports
 from consensus.ledger.ledger_runs import RestoreRelease, for_runs
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import App, Release, ReleaseState
@@ -65,7 +66,8 @@ async def restore_release(context: RestoreContext, fields: dict[str, Any]) -> li
     holders = await _copy_source(context, kept["bundle"])
     release = Release(name, number, *source, encoded, kept["manifest_text"], kept["created_ms"], holders)
     slots = tuple((each["job"], tuple(each["used_ms"])) for each in saved["cron_slots"])
-    await commit(context.core, for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped)))
+    entry = for_runs(RestoreRelease(app, release, kept["is_released"], slots, is_stopped))
+    await commit(context.core, with_ports(entry, manifest.network.publish))
     return warnings
 
 

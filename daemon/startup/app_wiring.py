@@ -360,9 +360,6 @@ class AppServices:
         member = state.members.get(node_id)
         return bool(member and member.trusted and state.mesh and state.mesh.feature_level >= SERVICES_LEVEL)
 
-    def _private_ports(self) -> set[int]:
-        return {replica.port_given for replica in self._runner.replicas()}
-
     def _set_routes(self, routes: RouteTable) -> None:
         members, views = self._mesh.ledger.state.members, self._mesh.views.view()
         self._ingress.balancer.set_factors(cost_factors(routes.targets(), self._me, members, views))
@@ -458,7 +455,7 @@ class AppServices:
             read_sample, core, storage.census, self._database, self._ingress, self._metrics, self._runner
         )
         self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
-        self._ports = PublishedPorts(core, server, self._connector, self._private_ports)
+        self._ports = PublishedPorts(core, server, self._connector, self._runner.ports_in_use)
         self._volumes: VolumeService = VolumeService(core, self._runner, storage.files, self._channel, server)
         self._keeper = Keeper(core, self._sleep)
         self._shards = Shards(core, mesh.store, self._shard_calls)

@@ -258,6 +258,10 @@ class Runner:
         return 0.0 if self._ledger is not None and self._me in self._ledger.state.outs else self._entitlement.since()
 
     def _ports_given(self) -> set[int]:
+        """Return the ports that no new run may get. The sandbox would let it connect to a published one."""
+        return self.ports_in_use().union(self._ledger.state.ports.owners() if self._ledger else ())
+
+    def ports_in_use(self) -> set[int]:
         ports = {replica.port_given for replica in self._replicas.values()}
         return ports if self._runs is None else ports | self._runs.ports()
 

@@ -8,7 +8,7 @@ from bench.meshes import scratch
 from tests.acceptance.test_path_failover import succeed
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.internet import INGRESS_PORT, internet, missing
-from tests.e2e.ports import deploy_echo
+from tests.e2e.ports import deploy_echo, exchange, is_open
 from tests.earlier import RELEASED, NoHistory, unpack
 from tests.tiers import missing_data
 
@@ -107,3 +107,19 @@ def test_a_released_node_has_no_proxy_and_holds_back_publish(tmp_path):
         made.environment = old.environment = {}
         for done in (old.run("proxy", "echo"), deploy_echo(made.add(), tmp_path, "echo", "publish: 7005")):
             assert (done.status, "upgrade" in done.err) == (4, True), done.err
+
+
+def test_a_restore_opens_the_port_again(tmp_path):
+    archive, passphrase = tmp_path / "mesh.backup", {"FREECLOUD_BACKUP_PASSPHRASE": "correct horse battery"}
+    with scratch() as folder, cluster(folder) as old:
+        old.environment = passphrase
+        node = old.start(1)[0]
+        succeed(deploy_echo(node, tmp_path, "echo", "publish: 7005"))
+        succeed(node.run("backup", "create", str(archive)))
+    assert not is_open("127.0.0.1:7005")
+    with scratch() as folder, cluster(folder) as new:
+        new.environment = passphrase
+        node = new.start(1)[0]
+        succeed(node.run("backup", "restore", str(archive)))
+        wait_until("the replica is healthy", lambda: node.client.get("/v1/apps/echo")["healthy"])
+        assert exchange("127.0.0.1:7005", b"") == b"bye"

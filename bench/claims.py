@@ -45,6 +45,7 @@ from bench import (
     sql_schema,
     streaming,
     transports,
+    volumes,
 )
 from bench.harness import Claim
 
@@ -70,6 +71,7 @@ _MODULES = (
     gossip,
     serf,
     services,
+    volumes,
     ring,
     rot,
     files,

@@ -153,7 +153,8 @@ def test_a_missing_folder_is_an_error_that_a_restore_cures(mesh):
     (node,) = mesh.start(1)
     deploy(node, mesh.folder, APP)
     ask(node, APP, "/add/1")
-    number = run(node, "volumes", "snapshot", APP, "--json").json["snapshot"]
+    run(node, "volumes", "snapshot", APP)
+    number = listed(node)["volumes"][0]["snapshot"]
     run(node, "apps", "stop", APP)
     (folder,) = node.home.glob(f"volumes/{APP}/data.*")
     shutil.rmtree(folder)

@@ -167,8 +167,10 @@ def _restore_volume(entry: Entry, context: Context) -> None:
     """Import a volume unless it exists. An import creates it whole or not at all."""
     app, name, label = entry.header["app"], entry.header["name"], label_of(entry)
     _wait_for_operation(context, app)
-    if _find(context.client, app, name) is not None:
+    if (volume := _find(context.client, app, name)) is not None:
         context.warn(f"volume {label} exists since the interrupted restore, and was kept as it is")
+        if volume["snapshot"] is None and _take_snapshot(context, app)[0] is None:
+            _warn_of_single_copy(context, app, name)
         return
     query = urlencode({"volume": name, "node": entry.header["node"], "create": "true"})
     try:
@@ -188,7 +190,11 @@ def _restore_volume(entry: Entry, context: Context) -> None:
         )
         raise failure from error
     if done["snapshot"] is None:
-        context.warn(f"volume {label} is only on {done['node']} until `freecloud volumes snapshot {app}` succeeds")
+        _warn_of_single_copy(context, app, name)
+
+
+def _warn_of_single_copy(context: Context, app: str, name: str) -> None:
+    context.warn(f"volume {app}/{name} is only on its node until `freecloud volumes snapshot {app}` succeeds")
 
 
 def _wait_for_operation(context: Context, app: str) -> None:

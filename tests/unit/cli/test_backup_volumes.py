@@ -160,10 +160,12 @@ def test_a_failed_import_ends_the_restore_and_a_repeat_keeps_what_exists():
     with pytest.raises(FailedError, match=r"cannot restore volume web/a: no space.*no app was started"):
         volumes.restore(source.saved(), target.context)
     target.import_failure = None
-    target.operations = [lambda: target.volumes.append(volume("web", "a")) or {"app": "web"}, lambda: {"app": "web"}]
+    unsaved, target.snapshot_failure = volume("web", "a", snapshot=None), FailedError("no space")
+    target.operations = [lambda: target.volumes.append(unsaved) or {"app": "web"}, lambda: {"app": "web"}]
     volumes.restore(source.saved(), target.context)
     assert list(target.imported) == ["web/b on n1"]
-    assert ["web/a exists" in each for each in target.warnings] == [True]
+    kept, single = target.warnings
+    assert "web/a exists" in kept and "web/a is only on its node" in single
 
 
 def tar(*members):

@@ -34,16 +34,23 @@ def last_line(lines: Iterable[VolumeProgress], app: str, *, is_json: bool = Fals
     except KeyboardInterrupt:
         progress.end()
         if last is None or last["action"] != "snapshot":
-            noun = "operation, if it has begun," if last is None else NOUNS.get(last["action"], last["action"])
-            how = f"see `freecloud volumes list {app}`, or stop it with `freecloud volumes cancel {app}`"
-            is_over = last is not None and last["phase"] in ("starting", "done")
-            output.note(f"interrupted: the {noun} " + ("is complete" if is_over else f"continues; {how}"))
+            output.note(f"interrupted: {_what_continues(app, last)}")
         raise
     finally:
         progress.end()
     if last is None or last["phase"] != "done":
         raise FailedError("the daemon did not report the result", hint=f"see `freecloud volumes list {app}`")
     return last
+
+
+def _what_continues(app: str, last: VolumeProgress | None) -> str:
+    how = f"see `freecloud volumes list {app}`, or stop it with `freecloud volumes cancel {app}`"
+    if last is None:
+        return f"if the operation has begun, it continues; {how}"
+    noun = NOUNS.get(last["action"], last["action"])
+    if (last["action"], last["phase"]) == ("import", "saving"):
+        return f"the import is complete, but has no snapshot yet; run `freecloud volumes snapshot {app}`"
+    return f"the {noun} is complete" if last["phase"] in ("starting", "done") else f"the {noun} continues; {how}"
 
 
 def follow(options: argparse.Namespace, app: str, lines: Iterable[VolumeProgress]) -> int:

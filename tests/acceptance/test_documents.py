@@ -211,7 +211,7 @@ NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock
 """Documents that an idle, healthy mesh of one version, whose apps use no packages or ports, never returns."""
 
 OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
-"""Volumes need restic, so test_volume_commands.py checks these documents and their commands."""
+"""Volumes need restic, so the tests that use tests/e2e/volume_commands.py check these documents and commands."""
 
 MAYBE_MET = {"SandboxProblem"}
 """Documents that depend on the machine and the user."""
@@ -646,7 +646,7 @@ def _shards(ask: Asker) -> None:
 def _refusals(ask: Asker) -> None:
     """The problem document, as the API makes it and as the HTTP engine does, and the line that ends a broken stream."""
     ask("GET", "/v1/nodes/nothing", status=404)
-    assert ask("POST", "/v1/apps/check", {"manifest": "name: web\ncommand: x\nport: 1"}, status=400)["line"] == 3
+    assert ask("POST", "/v1/apps/check", {"manifest": "name: web\ncommand: x\nprot: 1"}, status=400)["line"] == 3
     ask("GET", f"/v1/nodes/{'x' * 100_000}", status=414)
     assert "problem" in ask("GET", "/v1/apps/nothing/logs")
 

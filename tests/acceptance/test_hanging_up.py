@@ -148,6 +148,7 @@ def half_closed(node: Daemon, listener: str = "http") -> int:
 def test_a_caller_that_hangs_up_leaves_no_traceback_and_nothing_running(served: Served, rudely: bool) -> None:
     calls = lasting(served.bundle)
     streamed = {operation.path for operation in OPERATIONS if operation.media_type == LINES}
+    streamed = {path for path in streamed if not path.startswith("/v1/volumes/")}  # see test_volume_warnings.py
     assert streamed <= {re.sub("/(listener|n1)/", "/{name}/", call.path.partition("?")[0]) for call in calls}
     calls[:0] = [
         Call(each.method, each.path.replace("{name}", "nothing").replace("{id}", "x"), '{"no-such-field": 1}')

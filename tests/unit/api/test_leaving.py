@@ -40,6 +40,7 @@ def services_of(
         members={each.node_id: each for each in members},
         assignments={},
         outs={},
+        volumes=SimpleNamespace(folders_on=lambda node_id: set()),
     )
     seen = {
         each.node_id: SimpleNamespace(

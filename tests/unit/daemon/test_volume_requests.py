@@ -1,8 +1,10 @@
 """Requests about volumes, their warnings, alerts and events, on the real ledger with imitated nodes."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from consensus.ledger.ledger_entries import Done, RemoveApp
 from consensus.ledger.ledger_facts import Context
@@ -19,6 +21,7 @@ from consensus.ledger.volume_records import (
     ReportVolumes,
     SnapshotPart,
 )
+from daemon.api.apps import volumes_hooks
 from daemon.api.apps.volumes_views import volume_documents
 from daemon.apps.volumes import requests
 from daemon.apps.volumes.warnings import release_notices, volume_warnings
@@ -26,7 +29,7 @@ from daemon.monitoring.alerts.findings import Observation
 from daemon.monitoring.alerts.volume_rules import check_volumes
 from daemon.monitoring.events.volume_events import volume_event
 from gossip.members import MemberState
-from mesh.errors import FreecloudError
+from mesh.errors import FailedError, FreecloudError
 from scheduler.service import parse_manifest
 from tests.unit.scheduler.cluster import Cluster, Machine, member
 
@@ -246,3 +249,20 @@ def test_operations_become_events_but_routine_entries_do_not(mesh):
         "volume.recovered: notes/data on n2",
         "volume.removed: notes/data",
     ]
+
+
+@pytest.mark.autojump
+@pytest.mark.parametrize("cause", ["n1 is down", "it took longer than 120 s", "the disk is full"])
+async def test_a_deploy_continues_with_a_warning_when_its_snapshot_fails(mesh, monkeypatch, cause):
+    async def snapshot_double(app, reason, *, deadline):
+        if cause == "the disk is full":
+            raise FailedError(cause)
+        await trio.sleep_forever()
+
+    if cause == "n1 is down":
+        mesh.down(ONE)
+    monkeypatch.setattr(volumes_hooks, "current_view", lambda services: mesh.view())
+    ledger = SimpleNamespace(state=SimpleNamespace(volumes=mesh.volumes, members=mesh.facts.members))
+    services = SimpleNamespace(ledger=ledger, volumes=SimpleNamespace(snapshot=snapshot_double))
+    warning = f"continuing without a new snapshot of the volumes: {cause}"
+    assert await volumes_hooks.snapshot_before_release(services, "notes") == (0, warning)

@@ -51,7 +51,11 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
     services = SimpleNamespace(
         identity=SimpleNamespace(node_id=me.node_id),
         ledger=SimpleNamespace(
-            state=SimpleNamespace(members={first.node_id: first}, active_members=lambda: {first.node_id: first}),
+            state=SimpleNamespace(
+                volumes=SimpleNamespace(apps={}),
+                members={first.node_id: first},
+                active_members=lambda: {first.node_id: first},
+            ),
             is_leader=False,
             leader=None,
             quorum=lambda: SimpleNamespace(has_leader=False, voters=(first.node_id,)),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import mmap
 import os
+import random
 import shutil
 import signal
 import sqlite3
@@ -27,7 +28,7 @@ from scheduler.volumes.tools.worker.restic import EMPTY
 from scheduler.volumes.tools.worker.restoring import VERIFIED_BYTES_MAX
 from scheduler.volumes.tools.worker.settling import RECENT_NS
 from tests.unit.scheduler_runtime.rungs import rung
-from tests.unit.volume_tools.rig import Rig, contents, overwrite, stream
+from tests.unit.volume_tools.rig import Rig, change_at_random, contents, overwrite, stream
 
 LEVELS = [SandboxLevel.BUBBLEWRAP, SandboxLevel.UID, SandboxLevel.LANDLOCK]
 ODD_NAME = os.fsdecode(b"caf\xe9 [*]\n.txt")
@@ -239,6 +240,55 @@ async def test_the_snapshot_after_an_interrupted_one_is_right(open_home, ending)
     assert not procfs.is_running(workers[0].pid, workers[0].start_time)
     assert has_changed(rig.source("data"))
     assert contents(await rig.restore((await rig.save("data"))["data"].snapshot)) == contents(data)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("live", [(), ("data",)], ids=["mirror", "live"])
+async def test_restores_in_place_follow_random_changes(open_home, live):
+    rig, rng = await make_rig(open_home), random.Random(len(live))
+    data = rig.volume("data")
+    for _ in range(12):
+        for _ in range(80):
+            change_at_random(data, rng)
+        saved = await rig.save(*(() if live else ["data"]), live=live)
+        assert contents(await rig.restore(saved["data"].snapshot)) == contents(data)
+
+
+@pytest.mark.soak
+async def test_files_may_vanish_from_a_volume_without_a_pause(open_home):
+    rig = await make_rig(open_home)
+    (media := rig.volume("media")).joinpath("kept").write_text("kept")
+    rig.give(media)
+    rig.give = lambda folder: None  # the new files are readable by all
+
+    def churn():
+        while True:
+            trio.from_thread.check_cancelled()
+            (media / "uploads").mkdir()
+            for path in (media / folder / str(number) for folder in (".", "uploads") for number in range(20)):
+                path.touch()
+            shutil.rmtree(media / "uploads")
+            for number in range(20):
+                (media / str(number)).unlink()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.to_thread.run_sync, churn)
+        for _ in range(4):
+            saved = await rig.save(live=["media"])
+        nursery.cancel_scope.cancel()
+    assert (await rig.restore(saved["media"].snapshot)).joinpath("kept").read_text() == "kept"
+
+
+@pytest.mark.soak
+async def test_a_worker_of_an_earlier_daemon_is_killed(open_home):
+    earlier, later = await make_rig(open_home), await make_rig(open_home)
+    fill(data := earlier.volume("data"))
+    earlier.give(data)
+    async with earlier.tools.pack(earlier.job, data) as chunks:
+        await anext(chunks)
+        await later.restore(EMPTY)
+        with pytest.raises(FailedError, match="cannot export the volume"):
+            [chunk async for chunk in chunks]
 
 
 WRITER = """

@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from daemon.apps.volumes.rest_server import serve_repository
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.runtime import NodeAppLimits
 from scheduler.volumes.tools.tools import Job, Source, VolumeTools
-from scheduler.volumes.tools.worker.tree import scan
+from scheduler.volumes.tools.worker.tree import remove, scan
 from tests.tools.restic import programs, require_restic
 from tests.unit.scheduler_runtime.rungs import GROUPS
 
@@ -57,6 +57,33 @@ def overwrite(path, content, offset=0):
         file.seek(offset)
         file.write(content)
     os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+def change_at_random(folder, rng):
+    def pick():
+        return folder.joinpath(*rng.choices("abc", k=rng.choice((1, 1, 2, 2, 3))))
+
+    def is_plain(path):
+        return not any(each.is_symlink() for each in (path, *path.parents)) and not path.is_fifo()
+
+    path, other, action = pick(), pick(), rng.randrange(12)
+    if not is_plain(path.parent) or not is_plain(other) or (action < 5 and not is_plain(path)):
+        return
+    with suppress(OSError):  # many changes do not fit the tree
+        [
+            lambda: path.write_bytes(rng.randbytes(rng.choice((0, 5, 5, 40_000)))),
+            lambda: path.write_bytes(rng.randbytes(5)),
+            lambda: overwrite(path, rng.randbytes(2)),
+            lambda: os.truncate(path, rng.randrange(60_000)),
+            lambda: path.chmod(rng.choice((0o500, 0o755, 0o700))),
+            lambda: path.mkdir(parents=True),
+            lambda: path.rename(other),
+            lambda: path.hardlink_to(other),
+            lambda: path.hardlink_to(other),
+            lambda: path.symlink_to(rng.choice(("a", "../b", "missing"))),
+            lambda: os.mkfifo(path) if rng.random() < 0.2 else None,
+            lambda: remove(str(path)),
+        ][action]()
 
 
 async def allow():

@@ -8,7 +8,7 @@ import random
 import socket
 import tempfile
 import time
-from contextlib import chdir, suppress
+from contextlib import chdir
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,7 +21,7 @@ from scheduler.volumes.tools.worker.mirror import Mirror
 from scheduler.volumes.tools.worker.protocol import WorkerError
 from tests.tiers import sized
 from tests.unit.scheduler_runtime.users import closed_to_its_user
-from tests.unit.volume_tools.rig import contents, overwrite
+from tests.unit.volume_tools.rig import change_at_random, contents, overwrite
 
 SNAPSHOT = "a" * 64
 
@@ -139,33 +139,6 @@ def test_directories_that_swap_back_after_a_killed_pass_are_copied(volume):
     volume.open().update(is_paused=False)
     swap()
     volume.save()
-
-
-def change_at_random(folder, rng):
-    def pick():
-        return folder.joinpath(*rng.choices("abc", k=rng.choice((1, 1, 2, 2, 3))))
-
-    def is_plain(path):
-        return not any(each.is_symlink() for each in (path, *path.parents)) and not path.is_fifo()
-
-    path, other, action = pick(), pick(), rng.randrange(12)
-    if not is_plain(path.parent) or not is_plain(other) or (action < 5 and not is_plain(path)):
-        return
-    with suppress(OSError):  # many changes do not fit the tree
-        [
-            lambda: path.write_bytes(rng.randbytes(rng.choice((0, 5, 5, 40_000)))),
-            lambda: path.write_bytes(rng.randbytes(5)),
-            lambda: overwrite(path, rng.randbytes(2)),
-            lambda: os.truncate(path, rng.randrange(60_000)),
-            lambda: path.chmod(rng.choice((0o500, 0o755, 0o700))),
-            lambda: path.mkdir(parents=True),
-            lambda: path.rename(other),
-            lambda: path.hardlink_to(other),
-            lambda: path.hardlink_to(other),
-            lambda: path.symlink_to(rng.choice(("a", "../b", "missing"))),
-            lambda: os.mkfifo(path) if rng.random() < 0.2 else None,
-            lambda: tree.remove(str(path)),
-        ][action]()
 
 
 @pytest.mark.parametrize("seed", range(sized(2, full=100)))

@@ -50,7 +50,11 @@ class Mirror:
     @property
     def fingerprint(self) -> str:
         """The fingerprint of the volume at the last pass, or "" if a change could leave it the same."""
-        return fingerprint(self.entries.items()) if len(self._settled) == len(self.entries) else ""
+        return fingerprint(self.entries.items()) if not self.unsettled_count else ""
+
+    @property
+    def unsettled_count(self) -> int:
+        return len(self.entries) - len(self._settled)
 
     def save_notes(self) -> None:
         write_notes(self._state, self._key, settled=self._settled)

@@ -15,10 +15,10 @@ from scheduler.volumes.tools.worker import tree
 from scheduler.volumes.tools.worker.mirror import Mirror
 from scheduler.volumes.tools.worker.protocol import receive, send
 from scheduler.volumes.tools.worker.restic import EMPTY, INCOMPLETE, Restic, parse
-from scheduler.volumes.tools.worker.settling import settle, take_notes, write_notes
+from scheduler.volumes.tools.worker.settling import RECENT_NS, settle, take_notes, write_notes
 
-CATCH_UP_BYTES = 256 << 20
-"""A pass that wrote more took so long that another one shortens the pause."""
+CATCH_UP_BYTES, CATCH_UP_FILES = 256 << 20, 2000
+"""After a pass that wrote more, or left more files unsettled, another pass shortens the pause."""
 
 REREAD_BYTES_MAX = 256 << 20
 EXCLUDED_MAX = 200
@@ -52,7 +52,12 @@ class Saver:
                 mirrors[volume["name"]] = Mirror(volume["folder"], volume["state"], self._boot_id)
         if not mirrors:
             return {}
-        if _update(mirrors, is_paused=False) > CATCH_UP_BYTES:
+        settles_at = time.monotonic() + RECENT_NS / 1e9
+        written = _update(mirrors, is_paused=False)
+        has_many_recent = sum(mirror.unsettled_count for mirror in mirrors.values()) > CATCH_UP_FILES
+        if has_many_recent:
+            time.sleep(max(0.0, settles_at - time.monotonic()))
+        if has_many_recent or written > CATCH_UP_BYTES:
             _update(mirrors, is_paused=False)
         send(ready=True)
         receive()  # the app is paused

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from scheduler.volumes.tools.worker import copying
 from scheduler.volumes.tools.worker.protocol import DISK, WorkerError, mebibytes, quoted
-from scheduler.volumes.tools.worker.settling import Signatures, settle, take_notes, write_notes
+from scheduler.volumes.tools.worker.settling import Stamps, settle, take_notes, write_notes
 from scheduler.volumes.tools.worker.tree import GONE, Entry, entry_of, fingerprint, opened, scan, scan_unlocked
 
 RESERVE_BYTES = 256 << 20
@@ -40,7 +40,7 @@ class Mirror:
         notes = take_notes(state, self._key)
         with suppress(FileExistsError):
             os.mkdir(self.path, 0o700)
-        self._settled: Signatures = notes["settled"] if notes else {}
+        self._settled: Stamps = notes["settled"] if notes else {}
         self._copies = scan(self.path) if notes else scan_unlocked(self.path)
         self._touched: set[str] = set() if notes else {path for path, e in self._copies.items() if e.is_directory}
         self._needed_bytes = self._written_bytes = 0
@@ -65,7 +65,7 @@ class Mirror:
         entries = self.entries = scan(self._folder)
         self._remove_stale()
         known, copies = self._settled, self._copies
-        self._settled = {path: known[path] for path in copies if known.get(path) == entries[path].signature}
+        self._settled = {path: known[path] for path in copies if known.get(path) == entries[path].stamp}
         changed = {path: entry for path, entry in entries.items() if path not in self._settled}
         settled = set() if is_paused else settle(self._folder, changed, scanned_ns)
         self._needed_bytes = self._growth(changed)
@@ -82,7 +82,7 @@ class Mirror:
                     raise WorkerError(f"{quoted(path)} changed while the app was paused") from None
             else:
                 if path in settled:
-                    self._settled[path] = entry.signature
+                    self._settled[path] = entry.stamp
         self._finish_directories()
         return self._written_bytes
 

@@ -85,11 +85,11 @@ class Saver:
         with suppress(FileNotFoundError):  # left from when the volume had `pause: true`
             tree.remove(f"{volume['state']}/mirror")
         scanned_ns, before = time.time_ns(), tree.scan(folder)
-        signatures = {path: entry.signature for path, entry in before.items()}
+        stamps = {path: entry.stamp for path, entry in before.items()}
         known, unsettled = (notes["settled"], notes["unsettled"]) if notes else ({}, {})
-        changed = {path: entry for path, entry in before.items() if known.get(path) != signatures[path]}
+        changed = {path: entry for path, entry in before.items() if known.get(path) != stamps[path]}
         settled = settle(folder, changed, scanned_ns) | (before.keys() - changed.keys())
-        suspects = [path for path, each in unsettled.items() if signatures.get(path) == each and before[path].is_file]
+        suspects = [path for path, each in unsettled.items() if stamps.get(path) == each and before[path].is_file]
         size = tree.total_size(before.values())
         if not before:
             snapshot = EMPTY
@@ -99,13 +99,13 @@ class Saver:
             is_selective = size > REREAD_BYTES_MAX and 0 < len(suspects) <= EXCLUDED_MAX
             base = self._back_up(folder, parent, excluded=suspects, is_live=True) if is_selective else ""
             snapshot = self._back_up(folder, base, is_live=True)
-            may_be_equal = not notes or signatures == {**known, **unsettled}
+            may_be_equal = not notes or stamps == {**known, **unsettled}
             snapshot = parent if may_be_equal and self._are_equal(parent, snapshot) else snapshot
-        after = {path: entry.signature for path, entry in tree.scan(folder).items()}
-        known = {path: each for path, each in after.items() if path in settled and signatures[path] == each}
+        after = {path: entry.stamp for path, entry in tree.scan(folder).items()}
+        known = {path: each for path, each in after.items() if path in settled and stamps[path] == each}
         unsettled = {path: each for path, each in after.items() if path not in known}
         write_notes(volume["state"], key, settled=known, unsettled=unsettled)
-        return snapshot, size, tree.fingerprint(before.items()) if signatures == after and not unsettled else ""
+        return snapshot, size, tree.fingerprint(before.items()) if stamps == after and not unsettled else ""
 
     def _back_up(self, folder: str, parent: str, *, excluded: Sequence[str] = (), is_live: bool = False) -> str:
         """Store a directory's contents, and return the snapshot's id. Without a parent, every file is read."""

@@ -1,4 +1,4 @@
-"""Decides when a file's signature can be trusted to reveal its next change.
+"""Decides when a file's stamp can be trusted to reveal its next change.
 
 The ctime, unlike the mtime, cannot be set back, but a change can still leave it as it was:
 
@@ -6,7 +6,7 @@ The ctime, unlike the mtime, cannot be set back, but a change can still leave it
 - A write through `mmap` updates the ctime only if the page was clean. Flushing the file makes all pages clean.
 - Some file systems, such as tmpfs, never update it for such a write.
 
-A file is *settled* if its ctime was old, and it was flushed after that and before it was read. Signatures are compared
+A file is *settled* if its ctime was old, and it was flushed after that and before it was read. Stamps are compared
 only for equality, so a clock that steps back makes files unsettled and hides no change.
 """
 
@@ -30,7 +30,7 @@ FLUSHED_SINGLY_MAX = 100
 TRACKS_MMAP = {0xEF53, 0x58465342, 0x9123683E, 0xF2F52010, 0x2FC12FC1, 0xCA451A4E, 0x794C7630}
 """The `statfs` types of ext2 to ext4, XFS, Btrfs, F2FS, ZFS, bcachefs and overlayfs."""
 
-Signatures = dict[str, tuple[int, ...]]
+Stamps = dict[str, tuple[int, ...]]
 
 
 def settle(root: str, changed: Mapping[str, Entry], scanned_ns: int) -> set[str]:
@@ -68,7 +68,7 @@ def _tracks_mmap(folder: str) -> bool:
     return not ctypes.CDLL(None).statfs(os.fsencode(folder), status) and status[0] & 0xFFFFFFFF in TRACKS_MMAP
 
 
-def take_notes(state: str, key: str) -> dict[str, Signatures] | None:
+def take_notes(state: str, key: str) -> dict[str, Stamps] | None:
     """Read the notes of the last snapshot and delete them, so that a run that is killed leaves none.
 
     Args:
@@ -86,5 +86,5 @@ def take_notes(state: str, key: str) -> dict[str, Signatures] | None:
     return notes
 
 
-def write_notes(state: str, key: str, **parts: Signatures) -> None:
+def write_notes(state: str, key: str, **parts: Stamps) -> None:
     Path(state, "notes.json").write_text(json.dumps({"key": key, "parts": parts}))

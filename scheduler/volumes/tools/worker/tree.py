@@ -31,7 +31,7 @@ class Entry(NamedTuple):
     blocks: int
 
     @property
-    def signature(self) -> tuple[int, ...]:
+    def stamp(self) -> tuple[int, ...]:
         """The fields that differ after a change. `blocks` also changes when the kernel writes a file back."""
         return self[:-1]
 
@@ -127,11 +127,11 @@ def clear(root: str) -> None:
 
 
 def fingerprint(entries: Iterable[tuple[str, Entry]]) -> str:
-    """Hash the paths and signatures of a tree, in any order and in constant memory."""
+    """Hash the paths and stamps of a tree, in any order and in constant memory."""
     total = 0
     for path, entry in entries:
         if entry.is_stored:
-            text = os.fsencode(path) + b"\0" + b"%d " * len(entry.signature) % entry.signature
+            text = os.fsencode(path) + b"\0" + b"%d " * len(entry.stamp) % entry.stamp
             total += int.from_bytes(hashlib.blake2b(text, digest_size=16).digest(), "big")
     return f"{total:x}"
 

@@ -18,6 +18,7 @@ from gossip.view import MemberView
 from mesh.names import NodeId
 from scheduler.ingress.route_watcher import RouteWatcher
 from scheduler.ingress.routes import RouteTable
+from scheduler.manifest.manifest import AppKind, Manifest, Network, encode_manifest
 from tests.unit.ingress.test_routes import APPS
 
 ME, OTHER = NodeId("me"), NodeId("other")
@@ -88,3 +89,15 @@ async def test_the_table_is_derived_again_whenever_something_is_told() -> None:
         await trio.testing.wait_all_tasks_blocked()
         assert ready() == ["web-2"]
         nursery.cancel_scope.cancel()
+
+
+def test_a_service_has_an_endpoint_and_no_http_route_even_if_it_is_public() -> None:
+    world = World()
+    manifest = Manifest("web", "serve", kind=AppKind.SERVICE, public=True, network=Network(6379))
+    world.state.releases["web", 1] = SimpleNamespace(manifest=encode_manifest(manifest))
+    world.assign("web-1", OTHER)
+    world.see(OTHER, MemberState.ALIVE, "web-1")
+    ledger: Any = SimpleNamespace(state=world.state)
+    table = RouteWatcher(ME, ledger, world, tuple, lambda table: None).table()
+    assert "web" not in {*table.apps, *table.public}
+    assert (table.endpoints["web"].ports, len(table.endpoints["web"].route.ready)) == ((6379,), 1)

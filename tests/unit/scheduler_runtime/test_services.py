@@ -230,6 +230,21 @@ async def test_a_daemon_that_is_gone_refuses_and_one_that_is_slow_gets_the_conne
     assert requests == [(b"1 find redis 6379", 0), (b"1 carry redis 6379", 1)]
 
 
+@pytest.mark.soak
+@BOTH_MODES
+async def test_a_replica_that_has_died_refuses_and_one_that_accepts_nothing_times_out(supervised, home):
+    sandbox = await sandbox_for(SandboxLevel.BUBBLEWRAP, supervised, home)
+    code = "tell(result=ask('cache', 6379), next=ask('counted', 6379))"
+    async with services(home) as ports:
+        with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+            ports["redis"] = full.getsockname()[1]
+            told, notes = await run_app(sandbox, home, code)
+        assert told == {"result": "ETIMEDOUT", "next": "scaled"}
+        assert "did not accept the connection" in notes[0]
+        told, _ = await run_app(sandbox, home, code)
+        assert told == {"result": "ECONNREFUSED", "next": "scaled"}
+
+
 def test_a_name_in_uses_has_only_its_own_address():
     hosts = hosts_file(b"10.0.0.5 Cache\n10.0.0.6 db db.example\n", "web-1", ["cache", "db", "web-1"])
     assert hosts.decode().splitlines() == [

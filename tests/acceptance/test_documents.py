@@ -207,8 +207,17 @@ ALIASES = {
     "story": "history",
 }
 
-NEVER_MET = {"BackupFailure", "Job", "LockedPackage", "LostObject", "PackageLock", "PublishedPort", "Upgrade"}
-"""Documents that an idle, healthy mesh of one version, whose apps use no packages or ports, never returns."""
+NEVER_MET = {
+    "BackupFailure",
+    "Job",
+    "LockedPackage",
+    "LostObject",
+    "PackageLock",
+    "PublishedPort",
+    "Upgrade",
+    "UsedService",
+}
+"""Documents that an idle, healthy mesh of one version, whose apps use no packages, ports or services, never returns."""
 
 OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
 """Volumes need restic, so the tests that use tests/e2e/volume_commands.py check these documents and commands."""

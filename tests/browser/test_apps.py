@@ -143,6 +143,50 @@ def test_an_autoscaled_app_shows_why_it_is_idle_and_cannot_be_scaled_by_hand(pag
     node.client.delete("/v1/apps/quiet")
 
 
+@pytest.mark.soak
+def test_a_service_shows_its_connections_and_its_volume_is_saved_and_restored(page, mesh, tmp_path):
+    node = mesh.nodes[0]
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    network = f"kind: service\nport: 6379\npublish: {port}\nuses: [mail]\n"
+    deploy(node, tmp_path, "store", network + "volumes: {data: {path: data, size: 10Mi}}\n")
+
+    def shell(command: str) -> str:
+        done = node.run("apps", "exec", "store", "--", "sh", "-c", command)
+        assert done.status == 0, done.err
+        return done.out
+
+    visit(page, "/apps")
+    expect(page.get_by_role("row").filter(has_text="store")).to_contain_text("None (private service)")
+    visit(page, "/apps/store/network")
+    expect(page.get_by_text("Private service at")).to_contain_text("store:6379")
+    expect(page.get_by_role("table", name="Uses")).to_contain_text("mail does not exist")
+    expect(page.get_by_role("table", name="Published ports")).to_contain_text(f":{port}Open")
+    expect(page.locator("main a[target=_blank]")).to_have_count(0)
+    check_screen(page, "app-network")
+
+    shell("echo first > data/note")
+    open_tab(page, "Volumes")
+    expect(page.get_by_role("list", name="Volumes")).to_contain_text(re.compile("In use.* of 10 MiB"))
+    button(page, "Take snapshot").click()
+    button(page.get_by_role("dialog"), "Take snapshot").click()
+    saved = page.get_by_role("dialog").get_by_text("saved the volumes of store in snapshot")
+    number = saved.inner_text().split()[-1]
+    submit(page, "Done")
+    expect(page.get_by_role("list", name="Volumes")).to_contain_text(f"in snapshot {number}")
+    check_screen(page, "app-volumes")
+
+    shell("echo second > data/note")
+    button(page, f"Restore snapshot {number}").click()
+    check_screen(page, "app-restore")
+    button(page.get_by_role("dialog"), "Restore").click()
+    expect(page.get_by_role("dialog")).to_contain_text("has the former content")
+    submit(page, "Done")
+    expect(page.get_by_role("table", name="Snapshots")).to_contain_text("Before a restore")
+    assert shell("cat data/note") == "first\n"
+    node.client.delete("/v1/apps/store")
+
+
 def test_logs_are_followed_filtered_and_downloaded(page, shop):
     visit(page, "/logs?app=shop")
     lines = page.get_by_role("log").locator("[data-log-text]")

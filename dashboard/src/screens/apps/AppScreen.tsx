@@ -7,7 +7,7 @@ import type { App } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Page, TabLinks } from "@/components/Page";
 import { Empty, Loading, ProblemAlert } from "@/components/states";
-import { Sentence } from "@/components/text";
+import { Code, Sentence } from "@/components/text";
 import { Alert } from "@/components/ui/alert";
 import { Card } from "@/components/ui/card";
 import { plural } from "@/lib/format";
@@ -15,23 +15,34 @@ import { useLive } from "@/live/topics";
 import { DeployButton } from "@/screens/apps/AppsScreen";
 import { DomainsTab } from "@/screens/apps/DomainsTab";
 import { MetricsTab } from "@/screens/apps/MetricsTab";
+import { hasNetwork, NetworkTab } from "@/screens/apps/NetworkTab";
 import { AppLink, AppStateBadge, useAppUrls } from "@/screens/apps/parts";
 import { ReleasesTab } from "@/screens/apps/ReleasesTab";
 import { ReplicasTab } from "@/screens/apps/ReplicasTab";
 import { RestartDialog } from "@/screens/apps/RestartDialog";
 import { ScaleDialog } from "@/screens/apps/ScaleDialog";
 import { SettingsTab } from "@/screens/apps/SettingsTab";
+import { VolumesTab } from "@/screens/apps/VolumesTab";
 import { LogViewer } from "@/screens/logs/LogViewer";
 
 const PARENT = { label: "Apps", href: "/apps" };
 const AUTOSCALED = "This app scales by itself. Change autoscale in its app.yaml, and deploy it.";
 
-const TABS: { path?: string; label: string; Content: ComponentType<{ app: App }> }[] = [
+interface Tab {
+  path?: string;
+  label: string;
+  Content: ComponentType<{ app: App }>;
+  isFor?: (app: App) => boolean;
+}
+
+const TABS: Tab[] = [
   { label: "Metrics", Content: MetricsTab },
   { path: "replicas", label: "Replicas", Content: ReplicasTab },
   { path: "logs", label: "Logs", Content: ({ app }) => <LogViewer app={app.name} /> },
   { path: "releases", label: "Releases", Content: ReleasesTab },
-  { path: "domains", label: "Domains", Content: DomainsTab },
+  { path: "volumes", label: "Volumes", Content: VolumesTab, isFor: (app) => !!app.volumes?.length },
+  { path: "network", label: "Network", Content: NetworkTab, isFor: hasNetwork },
+  { path: "domains", label: "Domains", Content: DomainsTab, isFor: (app) => app.kind !== "service" },
   { path: "settings", label: "Settings", Content: SettingsTab },
 ];
 
@@ -61,7 +72,8 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
   const close = () => setDialog(undefined);
   const [url] = useAppUrls(app.urls);
   const base = `/apps/${app.name}`;
-  const Content = TABS.find((each) => each.path === tab)?.Content;
+  const tabs = TABS.filter(({ isFor }) => isFor?.(app) ?? true);
+  const Content = tabs.find((each) => each.path === tab)?.Content;
   if (!Content) return <Redirect to={base} replace />;
   return (
     <Page
@@ -76,6 +88,11 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
           </span>
           <span>Release {app.release}</span>
           {url && <AppLink url={url} />}
+          {app.service && (
+            <span>
+              Private service at <Code>{app.service}</Code>
+            </span>
+          )}
         </div>
       }
       actions={
@@ -98,7 +115,7 @@ function LoadedApp({ app, tab }: { app: App; tab: string | undefined }) {
       <Problems app={app} />
       <TabLinks
         label={`Sections of ${app.name}`}
-        tabs={TABS.map(({ path, label }) => ({ label, href: path ? `${base}/${path}` : base }))}
+        tabs={tabs.map(({ path, label }) => ({ label, href: path ? `${base}/${path}` : base }))}
       />
       <Content app={app} />
       {dialog === "scale" && <ScaleDialog app={app} onClose={close} />}

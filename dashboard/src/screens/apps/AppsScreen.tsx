@@ -23,7 +23,11 @@ const FILTER_FROM = 8;
 export function AppsScreen() {
   const apps = useLive("apps");
   return (
-    <Page title="Apps" description="Web apps and workers that run on the mesh." actions={<DeployButton />}>
+    <Page
+      title="Apps"
+      description="Web apps, workers and private services that run on the mesh."
+      actions={<DeployButton />}
+    >
       <Card>
         <Loadable state={apps}>{(data) => (data.apps.length ? <AppsTable apps={data.apps} /> : <NoApps />)}</Loadable>
       </Card>
@@ -112,7 +116,11 @@ function AppRow({ app }: { app: AppSummary }) {
       </TableCell>
       <TableCell className="max-sm:hidden">{app.release}</TableCell>
       <TableCell className="max-sm:hidden">
-        {url ? <AppLink url={url} /> : <span className="text-muted-foreground">None (worker)</span>}
+        {url ? (
+          <AppLink url={url} />
+        ) : (
+          <span className="text-muted-foreground">None ({app.service ? "private service" : "worker"})</span>
+        )}
       </TableCell>
     </TableRow>
   );

@@ -38,7 +38,11 @@ export function RestartDialog({ app, onClose }: { app: App; onClose: () => void 
   return (
     <Dialog
       title={`Restart ${name}`}
-      description={`The replicas are replaced one by one with new ones of release ${app.release}, which get the current secrets.`}
+      description={
+        app.volumes?.some((volume) => volume.path !== null)
+          ? `The replica stops before a new one of release ${app.release} starts with the volumes and the current secrets.`
+          : `The replicas are replaced one by one with new ones of release ${app.release}, which get the current secrets.`
+      }
       onClose={() => isStarting || onClose()}
     >
       {progress && !restart.error && (

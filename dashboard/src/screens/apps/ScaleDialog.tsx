@@ -17,8 +17,10 @@ export function ScaleDialog({ app, onClose }: { app: App; onClose: () => void })
   const before = app.replicas_at_start ?? app.replicas;
   const [typed, setTyped] = useState(String(before));
   const replicas = Number(typed);
-  const isValid = /^\d+$/.test(typed.trim()) && replicas <= REPLICAS_MAX;
-  const step = (by: number) => setTyped(String(Math.max(0, Math.min(REPLICAS_MAX, isValid ? replicas + by : before))));
+  const hasVolumes = !!app.volumes?.some((volume) => volume.path !== null);
+  const most = hasVolumes ? 1 : REPLICAS_MAX;
+  const isValid = /^\d+$/.test(typed.trim()) && replicas <= most;
+  const step = (by: number) => setTyped(String(Math.max(0, Math.min(most, isValid ? replicas + by : before))));
   return (
     <ActionDialog
       title={`Scale ${name}`}
@@ -35,7 +37,10 @@ export function ScaleDialog({ app, onClose }: { app: App; onClose: () => void })
       <div className="flex items-start gap-2">
         <Field
           label="Replicas"
-          error={!isValid && `Enter a whole number from 0 to ${REPLICAS_MAX}.`}
+          error={
+            !isValid &&
+            (hasVolumes ? "Enter 0 or 1, because a volume has one writer." : `Enter a whole number from 0 to ${most}.`)
+          }
           className="flex-1"
         >
           <Input inputMode="numeric" value={typed} onChange={(event) => setTyped(event.target.value)} />

@@ -46,7 +46,7 @@ function Details({ app }: { app: App }) {
       <CardContent className="grid gap-3">
         <Facts
           items={[
-            ["URLs", links.length > 0 ? links : "None, because it is a worker"],
+            ["URLs", links.length > 0 ? links : `None, because it is a ${app.service ? "private service" : "worker"}`],
             [
               "Release",
               <>
@@ -78,7 +78,9 @@ function RemoveDialog({ app, onClose }: { app: App; onClose: () => void }) {
       title={`Remove ${name}?`}
       description={
         "Its replicas stop, and its releases, domains and own secrets are deleted. This cannot be undone." +
-        (app.database === name ? " The tables of its database are kept." : "")
+        (app.database === name ? " The tables of its database are kept." : "") +
+        (app.volumes?.length ? " Its volumes and their snapshots are kept." : "") +
+        (app.used_by?.length ? ` It is used by ${app.used_by.join(", ")}.` : "")
       }
       command={command("apps", "remove", name)}
       submitLabel="Remove app"

@@ -125,6 +125,12 @@ function withProject(text: string, id: string): string {
   return `${text.replace(/\n?$/, "\n")}# detected in project ${id}\n`;
 }
 
+const KINDS: Record<App["kind"], { title: string; loss: string }> = {
+  web: { title: "web service", loss: "its URLs will stop working" },
+  worker: { title: "worker", loss: "that worker will stop" },
+  service: { title: "private service", loss: "that changes who can connect to it" },
+};
+
 /** List the effects that the user may not intend, such as replacing an unrelated app. */
 export function risksOf(inputs: Inputs, name: string, existing: App | undefined, main: App | undefined) {
   const { project, draft, target } = inputs;
@@ -138,14 +144,14 @@ export function risksOf(inputs: Inputs, name: string, existing: App | undefined,
       "It may be an unrelated project with the same name. To keep it, choose another name in the settings.";
     risks.push({ label: `Replace ${name} with this project`, reason });
   }
-  const isWorker = readManifest(textOf(draft))?.value("kind") === "worker";
-  if (existing?.kind === "web" && isWorker) {
+  const written = readManifest(textOf(draft))?.value("kind");
+  const kind = written === "worker" || written === "service" ? written : "web";
+  if (existing && existing.kind !== kind) {
+    const now = KINDS[existing.kind];
     risks.push({
-      label: `Turn ${name} into a worker`,
-      reason: "It is a web service now, and its URLs will stop working.",
+      label: `Turn ${name} into a ${KINDS[kind].title}`,
+      reason: `It is a ${now.title} now, and ${now.loss}.`,
     });
-  } else if (existing?.kind === "worker" && !isWorker) {
-    risks.push({ label: `Turn ${name} into a web service`, reason: "It is a worker now, and that worker will stop." });
   }
   const sharesDatabase = main && readManifest(textOf(draft))?.value("database") === main.name;
   if (sharesDatabase && main.project !== project.id && existing?.database !== main.name) {

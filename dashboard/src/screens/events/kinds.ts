@@ -6,7 +6,7 @@ import type { Tone } from "@/components/ui/badge";
 const TONES: [RegExp, Tone][] = [
   [/\.(down|out|failed|wake-failed|task-failed|lost|died|damaged|lied|fenced|diverged|out-of-memory)$/, "danger"],
   [
-    /^(limit|refused|clock)\.|\.(suspected|refused|stood-still|rolled-back|skipped|too-large|not-handed-over|opened)$/,
+    /^(limit|refused|clock)\.|\.(suspected|refused|stood-still|rolled-back|skipped|too-large|not-handed-over|opened|problem)$/,
     "warning",
   ],
   [/\.(alive|awake|joined|back|stable|elected|succeeded|repaired|recovered|resolved)$/, "success"],

@@ -63,6 +63,11 @@ export function alertLink({ code, subject }: Alert): Problem["link"] {
     case "app-failing":
     case "high-5xx":
       return appLink(subject, "/replicas");
+    case "volume-down":
+    case "volume-problem":
+    case "volume-full":
+    case "volume-stuck":
+      return appLink(subject.replace(/\/.*/, ""), "/volumes");
     case "cron-failed":
       return appLink(subject.replace(/\/.*/, ""), "/releases");
   }

@@ -8,12 +8,21 @@ import { type Edits, isOff, type Manifest, readManifest } from "../manifest";
 import { dispatch } from "../store";
 import { Disclosure } from "./parts";
 
-type AppType = "web" | "worker" | "static";
+type AppType = "web" | "worker" | "service" | "static";
 
 /** The edits that make an app of each type. They remove the keys that the node refuses for it. */
-const TYPES: Record<AppType, { label: string; edits: Edits }> = {
+const TYPES: Record<AppType, { label: string; hint?: string; edits: Edits }> = {
   web: { label: "Web service", edits: { kind: "", runtime: "", root: "", spa: "" } },
-  worker: { label: "Worker", edits: { kind: "worker", runtime: "", root: "", spa: "", public: "", "health.path": "" } },
+  worker: {
+    label: "Worker",
+    hint: "A worker has no port and no URL.",
+    edits: { kind: "worker", runtime: "", root: "", spa: "", public: "", "health.path": "", port: "" },
+  },
+  service: {
+    label: "Private service",
+    hint: "It has no URL; only other apps connect to it.",
+    edits: { kind: "service", runtime: "", root: "", spa: "", sticky: "" },
+  },
   static: { label: "Static site", edits: { kind: "", runtime: "static", command: "" } },
 };
 
@@ -29,8 +38,9 @@ function edit(edits: Edits): void {
 }
 
 export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps) {
+  const kind = manifest.value("kind");
   const type =
-    manifest.value("runtime") === "static" ? "static" : manifest.value("kind") === "worker" ? "worker" : "web";
+    manifest.value("runtime") === "static" ? "static" : kind === "worker" || kind === "service" ? kind : "web";
   const written = readManifest(draft.base);
 
   /** Return why detection chose a value, as long as the user has not changed it. */
@@ -76,10 +86,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
     <>
       <div className="grid gap-4 sm:grid-cols-2">
         {field("name", "Name", "Lowercase letters, digits and hyphens.")}
-        <Field
-          label="Type"
-          hint={reason("runtime") ?? reason("kind") ?? (type === "worker" && "A worker has no port and no URL.")}
-        >
+        <Field label="Type" hint={reason("runtime") ?? reason("kind") ?? TYPES[type].hint}>
           <Select value={type} onChange={(event) => changeType(event.target.value as AppType)}>
             {Object.entries(TYPES).map(([value, { label }]) => (
               <option key={value} value={value}>
@@ -93,7 +100,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           : field(
               "command",
               "Start command",
-              type === "web" ? "It must listen on $PORT." : "It is restarted whenever it exits.",
+              type !== "worker" ? "It must listen on $PORT." : "It is restarted whenever it exits.",
               wide,
             )}
         {field("install", "Install packages from", "requirements.txt, pyproject.toml or package.json.")}
@@ -132,6 +139,8 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           )}
           {type !== "worker" &&
             field("health.path", "Health check path", "Without one, an open port counts as healthy.")}
+          {type === "service" &&
+            field("port", "Port", "The port that other apps connect to.", { inputMode: "numeric", placeholder: "80" })}
           {field("source", "Source folder", "Relative to the manifest.", { placeholder: "." })}
           {field("resources.cpu", "CPU", "Cores reserved for each replica.", {
             inputMode: "decimal",
@@ -140,7 +149,7 @@ export function SettingsForm({ manifest, draft, replicasNow }: SettingsFormProps
           {field("resources.disk", "Disk", "The limit for each replica.", { placeholder: "512Mi" })}
         </div>
         <p className="mt-3 text-[13px] text-muted-foreground">
-          Edit variables, domains, cron jobs and the other keys as YAML.
+          Edit variables, domains, volumes, cron jobs and the other keys as YAML.
         </p>
       </Disclosure>
     </>

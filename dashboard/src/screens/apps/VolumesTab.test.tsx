@@ -1,0 +1,86 @@
+/** The responses of the node are doubles. */
+
+import { cleanup, render, screen } from "@testing-library/react";
+import { userEvent } from "@testing-library/user-event";
+import { afterEach, expect, it, vi } from "vitest";
+
+import { api } from "@/api/client";
+import type { Volume, VolumeOperation, Volumes, VolumeSnapshot } from "@/api/schema";
+import { RestoreDialog } from "@/screens/apps/VolumeDialogs";
+import { VolumesCard, whyBlocked } from "@/screens/apps/VolumesTab";
+
+afterEach(() => {
+  cleanup();
+  vi.restoreAllMocks();
+});
+
+const EARLIER = new Date(Date.now() - 5.5 * 60_000).toISOString();
+const VOLUME: Volume = {
+  app: "notes",
+  name: "data",
+  node: "n1",
+  node_up: true,
+  state: "in-use",
+  detail: "",
+  path: "<b>data</b>",
+  is_file: false,
+  used_bytes: 256 << 20,
+  size_bytes: 1 << 30,
+  snapshot_every_s: 900,
+  snapshot: 7,
+  saved_at: EARLIER,
+  saved_age_s: 330,
+};
+
+function listing(changes: Partial<Volume>, more: Partial<Volumes> = {}): Volumes {
+  return { volumes: [{ ...VOLUME, ...changes }], set_aside: [], operations: [], ...more };
+}
+
+function textOf(listed: Volumes): string {
+  cleanup();
+  return render(<VolumesCard listed={listed} />).container.textContent;
+}
+
+it("shows a volume's node, use and last snapshot", () => {
+  expect(textOf(listing({}))).toMatch(/<b>data<\/b>Noden1Used256 MiB of 1 GiBSaved5 min ago, in snapshot 7.*15 min/);
+  expect(screen.getByRole("progressbar").getAttribute("aria-valuenow")).toBe("25");
+  expect(whyBlocked(listing({}))).toBeUndefined();
+  const unused = { state: "unused", path: null, size_bytes: null, snapshot_every_s: null, saved_at: null } as const;
+  expect(textOf(listing(unused))).toContain("Used256 MiBSavedNeverSnapshotsNot scheduled");
+});
+
+it("explains why a volume cannot be used", () => {
+  const down = listing({ state: "node-down", node_up: false, detail: "n1 is down" });
+  expect(textOf(down)).toMatch(/waits for n1freecloud volumes recover notes.*Node downn1 is down/);
+  expect(whyBlocked(down)).toContain("n1 holds the volumes");
+  expect(whyBlocked(listing({ state: "pending", node: null, node_up: false }))).toContain("not created");
+
+  const operation = { id: "a", action: "move", volumes: ["data"], node: "n2", phase: "copying", automatic: true };
+  const moving = listing({}, { operations: [{ ...operation, started_at: EARLIER } as VolumeOperation] });
+  expect(textOf(moving)).toContain("Moving data to n2Started automatically 5 min ago. It is copying");
+  expect(whyBlocked(moving)).toContain("in progress");
+});
+
+async function restore(...lines: object[]) {
+  const data = new Response(lines.map((line) => JSON.stringify({ warnings: [], ...line })).join("\n")).body;
+  const post = vi.spyOn(api, "POST").mockResolvedValue({ data } as never);
+  const volumes = ["db", "uploads"].map((name) => ({ name, size_bytes: 1 }));
+  const snapshot: VolumeSnapshot = { number: 3, reason: "manual", created_at: EARLIER, volumes };
+  render(<RestoreDialog app="notes" snapshot={snapshot} onClose={() => undefined} />);
+  await userEvent.selectOptions(screen.getByLabelText("Volumes"), "db");
+  expect(post).not.toHaveBeenCalled();
+  await userEvent.click(screen.getByRole("button", { name: "Restore" }));
+  await screen.findByRole("button", { name: "Done" });
+  return post;
+}
+
+it("restores the chosen volume after a confirmation, and names the snapshot that undoes it", async () => {
+  const post = await restore({ phase: "copying", text: "copying" }, { phase: "done", text: "restored", replaced: 8 });
+  expect(post.mock.calls).toMatchObject([["/v1/volumes/{app}/restore", { body: { snapshot: 3, volume: "db" } }]]);
+  expect(document.body.textContent).toMatch(/restoredSnapshot 8 has the former.*volumes restore notes\/db 3/);
+});
+
+it("does not report success when the progress ends early", async () => {
+  await restore({ phase: "copying", text: "copying" });
+  expect(document.body.textContent).toContain("the node stopped reporting");
+});

@@ -75,10 +75,7 @@ def detect(
     project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets, stored or {})
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
-        if rules == RULES:
-            draft = make_draft(project, request, rules)
-        else:
-            draft = _earlier_draft(project, request, rules, newest_rules)
+        draft = _draft_by_rules(project, request, rules, newest_rules)
     except TextsNeeded as needed:
         return {
             "manifest": None,
@@ -160,14 +157,7 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
         draft.choose("name", check_name(name), "as requested")
     else:
         draft.choose("name", name_from(folder, chosen if chosen != main else ""), "from the folder's name")
-    if service.is_worker and "runtime" not in draft.choices:
-        draft.choose("kind", "worker", f"{chosen} is not a web process, so it gets no port and no URL")
-    if service.is_private:
-        draft.choose("kind", "service", f"it is a private service in {service.file}, so it gets no URL")
-        draft.warnings.append(
-            f"another app reaches this service at {draft.text('name')}:{DEFAULT_PORT} after "
-            f"`freecloud apps set APP uses={draft.text('name')}`"
-        )
+    _choose_kind(draft, service, chosen)
     if chosen == main and "release" in commands and service.language != "static":
         draft.choose("release_command", commands["release"], f"release in {procfile}")
     owner = blueprint.first_user(service.database) if service.database else main  # of the database
@@ -191,6 +181,17 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
     return draft
 
 
+def _choose_kind(draft: Draft, service: Service, process: str) -> None:
+    if service.is_worker and "runtime" not in draft.choices:
+        draft.choose("kind", "worker", f"{process} is not a web process, so it gets no port and no URL")
+    if service.is_private:
+        draft.choose("kind", "service", f"it is a private service in {service.file}, so it gets no URL")
+        draft.warnings.append(
+            f"another app reaches this service at {draft.text('name')}:{DEFAULT_PORT} after "
+            f"`freecloud apps set APP uses={draft.text('name')}`"
+        )
+
+
 def _check_local_data(project: Project, inner: Project, draft: Draft, request: Request) -> None:
     """Warn of data that no volume keeps, and migrate a database that is on one."""
     keys = {key: "true" if value is True else value for key, (value, _) in draft.choices.items()}
@@ -203,8 +204,10 @@ def _check_local_data(project: Project, inner: Project, draft: Draft, request: R
     draft.warnings += local_data_warnings(project, inner, draft.language, settings, file)
 
 
-def _earlier_draft(project: Project, request: Request, rules: int, newest_rules: int) -> Draft:
-    """Apply earlier rules, and tell the user what the current ones would change."""
+def _draft_by_rules(project: Project, request: Request, rules: int, newest_rules: int) -> Draft:
+    """Apply a version of the rules. For an earlier one, tell the user what the current one would change."""
+    if rules == RULES:
+        return make_draft(project, request, rules)
     problem = newer = None
     may_opt_in = newest_rules > rules
     try:

@@ -9,6 +9,7 @@ import ast
 import posixpath
 import re
 from collections.abc import Mapping
+from itertools import islice
 
 TOP = "/\x01"
 """Stands for the absolute path of the project's folder, which is also the app's home directory."""
@@ -158,9 +159,9 @@ class SourcePaths:
         is_shared = is_member or name.isupper() or re.search(rf"\b(?:import|const \{{) .{{0,200}}\b{name}\b", text)
         for other in dict.fromkeys([file, *(self._sources if is_shared else ())]):
             ends = re.finditer(pattern, self._sources[other]) if name in self._sources[other] else ()
-            places = [(other, found.end()) for found in ends if (other, found.end()) not in self._open]
+            places = ((other, found.end()) for found in ends if (other, found.end()) not in self._open)
             values = set()
-            for place in places[:DEFINITIONS_MAX]:
+            for place in islice(places, DEFINITIONS_MAX):
                 self._open.append(place)
                 values.add(self.at(*place))
                 self._open.pop()

@@ -34,6 +34,8 @@ export default defineConfig(({ command }) => ({
     modulePreload: false,
     license: { fileName: "assets/licenses.txt" },
     rolldownOptions: {
+      // Radix names each of its functions through this call, which would keep the unused ones in the bundle.
+      treeshake: { manualPureFunctions: ["__name"] },
       // The build is committed, and fixed names keep its diffs small.
       output: { entryFileNames: "assets/dashboard.js", assetFileNames: "assets/[name][extname]" },
     },

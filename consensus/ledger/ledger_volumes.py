@@ -222,9 +222,9 @@ class VolumesState:
         self._leave(Leftover(record.app, record.node, each.name, each.folder, is_recovery, now_ms) for each in old)
         new = [replace(record.volume(name) or Volume(name, ""), folder=operation.id) for name in operation.names]
         if operation.kind is OperationKind.RESTORE:
-            new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms) for volume in new]
+            new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms, is_imported=False) for volume in new]
         elif operation.kind is OperationKind.IMPORT:
-            new = [replace(volume, saved_ms=0) for volume in new]
+            new = [replace(volume, saved_ms=0, is_imported=True) for volume in new]
         after = replace(record, node=operation.target, epoch=record.epoch + 1, operation=None, problem="")
         self._apps[record.app] = _with_volumes(after, new)
         self._ended(Outcome(record.app, operation, "", now_ms, max((each.snapshot for each in old), default=0)))
@@ -333,7 +333,11 @@ def _with_snapshot(record: AppVolumes, change: RecordSnapshot, at_ms: int) -> tu
         last = VolumeSnapshot(record.next_snapshot, change.reason, at_ms, change.parts)
         record = replace(record, snapshots=(*record.snapshots, last), next_snapshot=last.number + 1)
     names = {part.name for part in change.parts}
-    saved = [replace(each, snapshot=last.number, saved_ms=at_ms) for each in record.volumes if each.name in names]
+    saved = [
+        replace(each, snapshot=last.number, saved_ms=at_ms, is_imported=False)
+        for each in record.volumes
+        if each.name in names
+    ]
     return _with_volumes(record, saved), last.number
 
 

@@ -48,6 +48,7 @@ class Volume:
     snapshot: int = 0  # the number of the snapshot that a recovery would use; 0: there is none
     saved_ms: int = 0  # when the content was last known to equal that snapshot; 0: never
     used_bytes: int = 0
+    is_imported: bool = False  # and not saved since
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ volumes/APP/
     .runs/RUN            a record of each process tree that uses the volumes
     .writer              locked by the supervisor process of the replica
     .fence               the Raft index that the node must have applied before the app may start
-    .jobs/               scratch space for restic and rsync
+    .jobs/               scratch space for restic and the worker that runs it
 """
 
 from __future__ import annotations

@@ -63,7 +63,11 @@ def volumes_to_save(record: AppVolumes, specs: Mapping[str, VolumeSpec], reason:
         return [volume for volume in record.volumes if volume.name in record.operation.names]
     if reason not in (Reason.SCHEDULE, Reason.DEPLOY):
         return list(record.volumes)
-    return [each for each in record.volumes if (specs[each.name].snapshot_s if each.name in specs else each.snapshot)]
+    return [
+        each
+        for each in record.volumes
+        if (specs[each.name].snapshot_s if each.name in specs else each.snapshot or each.is_imported)
+    ]
 
 
 def snapshot_interval_s(volumes: Collection[Volume], specs: Mapping[str, VolumeSpec]) -> float:

@@ -80,8 +80,8 @@ def test_a_recovery_continues_from_the_snapshot_and_the_old_node_keeps_its_folde
 
 @pytest.mark.soak
 @pytest.mark.deadline(3000)
-@pytest.mark.parametrize("blow", ["destroy", "kill_daemon"])
-def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh, blow):
+@pytest.mark.parametrize(("blow", "stays_down"), [("destroy", False), ("destroy", True), ("kill_daemon", False)])
+def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh, blow, stays_down):
     deploy(mesh.start(3)[0], mesh.folder, APP)
     ask(mesh.nodes[0], APP, "/write/0/20")
     with Writer(mesh, APP) as writer:
@@ -100,6 +100,10 @@ def test_a_kill_at_each_step_of_a_move_loses_nothing_and_leaves_one_writer(mesh,
                 getattr(victim, blow)()
                 if role == "leader":
                     assert move.wait() == 0, move.stderr.read()
+                elif stays_down:
+                    assert (move.wait() == 0) == ((role, phase) == ("source", "finishing"))
+                    if holder(mesh, witness) is not victim:
+                        writer.wait_for_more()
                 assert victim.up().status == 0
                 print(role, phase, *move.communicate(), sep="\n")
             mesh.settle()

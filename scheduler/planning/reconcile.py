@@ -153,7 +153,12 @@ class _AppPlan:
         troubled = (node for name, number, node in seen.trouble if (name, number) == (app.name, app.current))
         release = self._view.releases[app.name, app.current]
         self._wish = PlacementRequest(app.name, app.current, release.bundle, manifest, frozenset(troubled))
-        self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
+        self._volumes = self._view.volumes.get(app.name) if manifest.volumes else None
+        self._abandoned: NodeId | None = None
+        if self._volumes is None:
+            self._abandoned = self._avoid_first_failure([each for each in assignments if each.release == app.current])
+        else:  # no other node can be tried, so a release that cannot start fails at once
+            self._wish = replace(self._wish, troubled=frozenset())
         self._replicas = [self._judged(assignment) for assignment in assignments]
         self._entries_before = len(draft.entries)
         self._placed = 0
@@ -164,8 +169,8 @@ class _AppPlan:
         self._say_verdict()
 
     def move_replicas(self) -> None:
-        if self._manifest.volumes and (record := self._view.volumes.get(self._app.name)) is not None:
-            self._follow_volumes(record)
+        if self._volumes is not None:
+            self._follow_volumes(self._volumes)
             return
         good = [replica for replica in self._replicas if is_good(replica)]
         self._landscape.set_staying(self._app.name, [replica.assignment for replica in good])

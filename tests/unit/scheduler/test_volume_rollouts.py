@@ -1,0 +1,57 @@
+"""The rollout of an app with volumes, which cannot leave their node."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from consensus.ledger.volume_records import AppVolumes, Volume
+from gossip.record import ReplicaHealth
+from scheduler.manifest.manifest import Manifest, Resources, VolumeSpec
+from scheduler.planning.model import INSTALLING, WAITING_FOR_VOLUMES
+from scheduler.planning.rollout import CANNOT_START
+from tests.unit.scheduler.cluster import Cluster, assigns, member, unassigns
+
+NOTES = Manifest("notes", "serve", resources=Resources(cpu=3), volumes=(VolumeSpec("data", "data"),))
+
+
+class Pinned(Cluster):
+    """Three nodes of four cores. The second has the volumes, and runs the first release."""
+
+    def __post_init__(self):
+        super().__post_init__()
+        self.home = [self.join(member(number)) for number in (1, 2, 3)][1]
+        self.deploy(NOTES)
+        self.settle()
+
+    def view(self):
+        record = AppVolumes("notes", self.home, "r", volumes=(Volume("data", "f"),))
+        return replace(super().view(), volumes={"notes": record})
+
+
+def test_the_old_replica_stops_only_when_its_successor_is_built_on_the_same_node():
+    cluster = Pinned()
+    cluster.deploy(NOTES)
+    assert [entry.node for entry in assigns(cluster.act())] == [cluster.home]
+    cluster.details["notes-2"] = INSTALLING
+    assert not cluster.act().entries
+    cluster.details["notes-2"] = WAITING_FOR_VOLUMES
+    assert [entry.replica_id for entry in unassigns(cluster.act())] == ["notes-1"]
+
+
+def test_a_failed_build_fails_the_release_at_once_and_leaves_the_old_replica():
+    cluster = Pinned()
+    cluster.deploy(NOTES)
+    cluster.act()
+    cluster.health["notes-2"], cluster.details["notes-2"] = ReplicaHealth.BACKING_OFF, CANNOT_START + "install failed"
+    cluster.act()
+    assert cluster.facts.apps["notes"].current == 1
+    cluster.act()
+    assert [each.replica_id for each in cluster.of("notes")] == ["notes-1"]
+
+
+def test_the_app_waits_for_a_node_that_is_down():
+    cluster = Pinned()
+    cluster.out(cluster.home)
+    plan = cluster.plan()
+    assert not plan.entries
+    assert [reason.text for reason in plan.reasons] == ["wait, because n2 has the app's volumes, and is down"]

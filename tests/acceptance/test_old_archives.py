@@ -20,14 +20,14 @@ from tests.acceptance.test_old_homes import REMOTE_ENTRY, check_app_with_bucket,
 from tests.e2e.cluster import Daemon, cluster
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import archives, backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes
+from tests.tools import archives, backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes, volume_homes
 from tests.tools.backup_homes import APP, run
 from tests.tools.schema_check import misfits_printed
 
 FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
 
 SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
-KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle"}
+KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume"}
 
 
 @pytest.fixture
@@ -129,3 +129,5 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
         deploy_homes.check_pending_secrets(node)
     if homes.level_of(fixture) >= package_homes.PACKAGES_LEVEL:
         package_homes.check_packages(node)
+    if homes.level_of(fixture) >= volume_homes.VOLUMES_LEVEL:
+        volume_homes.check_volumes(node, has_snapshots=False)

@@ -74,7 +74,7 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes
+from tests.tools import backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes, volume_homes
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -124,6 +124,10 @@ def has_sql_objects(fixture: Path) -> bool:
 
 def has_pending_secrets(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= deploy_homes.PENDING_LEVEL
+
+
+def has_volumes(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= volume_homes.VOLUMES_LEVEL
 
 
 def has_packages(fixture: Path) -> bool:
@@ -347,7 +351,7 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
     if has_pending_secrets(fixture):
         apps.append(deploy_homes.APP)
         assert decode_manifest(state.releases[deploy_homes.APP, 1].manifest).stop.grace_s == 7
-    apps += [package_homes.APP] * has_packages(fixture)
+    apps += [package_homes.APP] * has_packages(fixture) + [volume_homes.APP] * has_volumes(fixture)
     assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
@@ -482,6 +486,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         deploy_homes.check_pending_secrets(node)
     if has_packages(fixture):
         package_homes.check_packages(node)
+    if has_volumes(fixture):
+        volume_homes.check_volumes(node, has_snapshots=True)
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

@@ -24,6 +24,7 @@ from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.s3_homes import use_s3
 from tests.tools.sql_homes import use_sql_objects
+from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic
 
 ARCHIVES = ROOT / "tests" / "acceptance" / "archives"
 
@@ -92,6 +93,7 @@ def make(commit: str) -> Path:
         node = Daemon("n1", folder / "n1", environment=unpack(folder / "program", commit))
         node.environment["FREECLOUD_BACKUP_PASSPHRASE"] = PASSPHRASE
         node.home.mkdir(mode=0o711)
+        with_restic(node)
         (found,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
         level, archive = int(found), folder / "mesh.fcbackup"
         with (
@@ -105,6 +107,8 @@ def make(commit: str) -> Path:
                 use_pending_secrets(node, folder)
             if level >= PACKAGES_LEVEL:
                 use_packages(node, folder)
+            if level >= VOLUMES_LEVEL:
+                use_volumes(node, folder)
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"

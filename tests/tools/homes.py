@@ -50,11 +50,12 @@ from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
+from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 
 KEPT = ("api.json", "boot", "bundles", "chunks", "drained", "log", "mesh", "metrics", "parts", "ports.json", "rekey")
-KEPT += ("shards", "snapshots", "network.json")
+KEPT += ("shards", "snapshots", "network.json", "volumes")
 """All that a later start reads, but for the key and what belongs to one machine: its place, and what ran there."""
 
 FILES_LEVEL, VERSIONS_LEVEL, SQL_LEVEL, APPS_LEVEL, DASHBOARD_LEVEL, HOSTED_LEVEL = 2, 4, 7, 13, 14, 15
@@ -257,6 +258,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_pending_secrets(node, folder)
     if level >= PACKAGES_LEVEL and kind == "level":
         use_packages(node, folder)
+    if level >= VOLUMES_LEVEL and kind == "level":
+        use_volumes(node, folder)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")
@@ -441,6 +444,7 @@ def make(commit: str, kind: str = "level") -> Path:
                 path.write_text(path.read_text().replace(before, now))
         (level,) = re.findall(r"^FEATURE_LEVEL = (\d+)", (folder / "program/daemon/version.py").read_text(), re.M)
         give_key(node.home)
+        with_restic(node)
         if int(level) >= DASHBOARD_LEVEL and kind == "level":
             node.environment["FREECLOUD_NAMES"] = API_NAME
         if int(level) >= HOSTED_LEVEL and kind == "level":
@@ -466,7 +470,7 @@ def make(commit: str, kind: str = "level") -> Path:
         with tarfile.open(fixture, "x:xz") as archive:
             for name in KEPT:
                 if (node.home / name).exists():
-                    archive.add(node.home / name, name)
+                    archive.add(node.home / name, name, filter=without_scratch)
     return fixture
 
 

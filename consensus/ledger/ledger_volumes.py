@@ -148,10 +148,12 @@ class VolumesState:
                 return conflict(what, "its operation has ended")
             if following is None or (operation.kind is OperationKind.MOVE and names != set(operation.names)):
                 return usage(what, "it does not complete a step of the move")
-            record = replace(record, operation=replace(operation, phase=following))
+            operation = replace(operation, phase=following, unsaved=change.failure[:TEXT_CHARACTERS_MAX])
         number = 0
         if change.parts:
             record, number = _with_snapshot(record, change, context.time_ms - max(change.age_ms, 0))
+        if change.operation and operation is not None:
+            record = replace(record, operation=replace(operation, replaced=number))
         self._apps[record.app] = with_retention(record, context.time_ms)
         return done(str(number))
 
@@ -217,9 +219,9 @@ class VolumesState:
         return done()
 
     def _commit(self, record: AppVolumes, operation: VolumeOperation, now_ms: int) -> None:
-        is_recovery = operation.kind is OperationKind.RECOVER
+        is_kept = operation.kind is OperationKind.RECOVER or bool(operation.unsaved)
         old = [volume for volume in record.volumes if volume.name in operation.names]
-        self._leave(Leftover(record.app, record.node, each.name, each.folder, is_recovery, now_ms) for each in old)
+        self._leave(Leftover(record.app, record.node, each.name, each.folder, is_kept, now_ms) for each in old)
         new = [replace(record.volume(name) or Volume(name, ""), folder=operation.id) for name in operation.names]
         if operation.kind is OperationKind.RESTORE:
             new = [replace(volume, snapshot=operation.snapshot, saved_ms=now_ms, is_imported=False) for volume in new]
@@ -227,7 +229,7 @@ class VolumesState:
             new = [replace(volume, saved_ms=0, is_imported=True) for volume in new]
         after = replace(record, node=operation.target, epoch=record.epoch + 1, operation=None, problem="")
         self._apps[record.app] = _with_volumes(after, new)
-        self._ended(Outcome(record.app, operation, "", now_ms, max((each.snapshot for each in old), default=0)))
+        self._ended(Outcome(record.app, operation, "", now_ms))
 
     def _abort(self, change: AbortOperation, context: Context) -> Result:
         record = self._apps.get(change.app)

@@ -86,6 +86,8 @@ class VolumeOperation:
     is_automatic: bool = False  # the leader began it, for a drain or a failover
     phase: Phase = Phase.SAVING
     started_ms: int = 0
+    replaced: int = 0  # the number of its final snapshot
+    unsaved: str = ""  # why that snapshot failed; the old folders are then kept
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +147,6 @@ class Outcome:
     operation: VolumeOperation
     error: str  # "" if it committed
     ended_ms: int
-    replaced: int = 0  # the number of the final snapshot of what it replaced
 
 
 @VOLUMES.message("volumes.add")
@@ -171,6 +172,7 @@ class RecordSnapshot:
     age_ms: int = 0  # the time since the content was read
     operation: str = ""  # the operation whose step this completes, if any
     phase: Phase = Phase.SAVING  # that step
+    failure: str = ""  # why a restore or an import goes on without a snapshot of what it replaces
 
 
 @VOLUMES.message("volumes.report")

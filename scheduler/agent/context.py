@@ -61,6 +61,9 @@ class Volumes(Protocol):
             on_wait: Called, perhaps repeatedly, while the run has to wait.
         """
 
+    async def release(self, app: str) -> None:
+        """Take what belongs in the volumes from the folders of ended runs. Call it before such a folder is deleted."""
+
     def was_paused(self, app: str, since: float) -> bool:
         """Return whether the app has been paused for a snapshot at any moment since this time."""
 
@@ -146,6 +149,12 @@ def attach_volumes(
     if around.volumes is None:
         raise FailedError("this node cannot hold volumes")
     return around.volumes().attach(plan, role, work, run_folder, run_id, on_wait)
+
+
+async def release_volumes(around: ReplicaContext, app: str) -> None:
+    """Call `Volumes.release` if this node has volumes of the app."""
+    if around.volumes is not None and (around.folders.apps.with_name("volumes") / app).exists():
+        await around.volumes().release(app)
 
 
 async def fetch_source(plan: ReplicaPlan, around: ReplicaContext, into: Path) -> None:

@@ -24,7 +24,7 @@ from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.loop.sleep import beat
 from mesh.versioned import Codec
 from scheduler import ports
-from scheduler.agent.context import ReplicaContext, attach_volumes, make_launch, prepare
+from scheduler.agent.context import ReplicaContext, attach_volumes, make_launch, prepare, release_volumes
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.evidence import diagnose_exit
 from scheduler.agent.local_plan import may_renew, stop_reason
@@ -132,6 +132,7 @@ class OneOff:
     async def run(self) -> None:
         """Run or adopt the command, and report its result."""
         result = await self._start() if self.started is None else await self._adopt(self.started)
+        await release_volumes(self._around, self.record.app)
         self.finished.set()
         with suppress(ConflictError):  # the leader has ended the run already
             await _retry(lambda: self._propose(result))

@@ -27,7 +27,7 @@ from mesh.loop.sleep import beat
 from scheduler import ports
 from scheduler.agent import evidence, replica_files
 from scheduler.agent.backoff import Backoff
-from scheduler.agent.context import Prepared, ReplicaContext, attach_volumes, make_launch, prepare
+from scheduler.agent.context import Prepared, ReplicaContext, attach_volumes, make_launch, prepare, release_volumes
 from scheduler.agent.diagnosis import Cause, explain_error
 from scheduler.agent.disk_watch import DiskWatch
 from scheduler.agent.replica_files import ReplicaFolder
@@ -241,9 +241,9 @@ class Replica:
             cause, healthy_s = await self._attend(run)
             run = None
             self._run, self._port = None, 0
-            if self._is_yielding:
-                self._is_yielding, self._door_open = False, not self.retiring
-            else:
+            has_yielded, self._is_yielding, self._door_open = self._is_yielding, False, True
+            await release_volumes(self._around, self.plan.app)
+            if not has_yielded:
                 await self._wait_before_restart(cause, healthy_s)
             if self._flooded:
                 self._flooded = False
@@ -439,6 +439,7 @@ class Replica:
                 if self._unhurried.cancelled_caught:
                     await run.stop(min(grace_s, STOP_GRACE_S))
         self._run, self._port = None, 0
+        await release_volumes(self._around, self.plan.app)
         await self._around.runtime.abandon(self._folder.installation)
         await trio.to_thread.run_sync(replica_files.remove_folder, self._folder)
 

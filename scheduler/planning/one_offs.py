@@ -141,6 +141,8 @@ class RunPlanner:
         replaced = run.orphaned or (not run.job and view.apps[run.app].current != run.release)
         if replaced and run.state is RunState.PENDING:
             self._end(run, RunState.SKIPPED, "its release was replaced before it started")
+        elif run.state is RunState.PENDING and self._has_lost_volumes(run):
+            self._end(run, RunState.FAILED, f"did not start, because the volumes are not on {view.name_of(run.node)}")
         elif view.is_gone(run.node):
             gone = view.seen.run_nodes_gone.get(run.node)
             left_s = LOST_AFTER_S - (0.0 if gone is None else view.now - gone.at)
@@ -150,6 +152,10 @@ class RunPlanner:
                 self._end(run, RunState.FAILED, f"was lost with {view.name_of(run.node)}, and its result is unknown")
             else:
                 self._check_in(left_s)
+
+    def _has_lost_volumes(self, run: RunRecord) -> bool:
+        record, manifest = self._view.volumes.get(run.app), self._manifests.get((run.app, run.release))
+        return record is not None and record.node != run.node and manifest is not None and bool(manifest.volumes)
 
     def _end(self, run: RunRecord, state: RunState, detail: str) -> None:
         self._entries.append(for_runs(EndRun(run.app, run.number, run.state, state, detail)))

@@ -66,6 +66,8 @@ def removal_reason(view: ClusterView, record: AppVolumes, replica: Replica, repl
         return f"the volumes are on {home.name}"
     if successor is None or replica.condition is Condition.GONE:
         return ""
+    if record.operation is not None and successor.condition is not Condition.HEALTHY:
+        return ""  # the successor may have to wait for the operation, as it does to add a volume
     report = view.report(successor.assignment)
     is_ready = successor.condition is Condition.HEALTHY or (report is not None and report.detail == WAITING_FOR_VOLUMES)
     return reason if is_ready or replica.condition in (Condition.BAD, Condition.FAILED) else ""

@@ -61,7 +61,9 @@ class VolumeRun:
     role: str
     index: int  # of the cluster state that allowed it
     folders: list[str]  # by their names on disk
-    links: list[str]
+    work: str  # the folder that holds its links; "" if they are another run's
+    paths: list[str]  # of those links, in the order of `folders`
+    files: list[str]  # those of the paths that stand for one file
 
 
 class Attachments:
@@ -70,6 +72,7 @@ class Attachments:
     Args:
         root: The node's directory for volumes.
         waiter: Creates a function that returns after a change of the cluster state or of a replica, or at a time.
+        note: Adds an event, given its kind and text.
     """
 
     def __init__(
@@ -80,6 +83,7 @@ class Attachments:
         runtime: Runtime,
         sandbox: Sandbox,
         waiter: Callable[[], Callable[[float], Awaitable[None]]],
+        note: Callable[[str, str], None],
     ) -> None:
         self._me = me
         self._root = root
@@ -87,6 +91,7 @@ class Attachments:
         self._runtime = runtime
         self._sandbox = sandbox
         self._waiter = waiter
+        self._note = note
         self.locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
         """By app. No run starts while another task holds the lock."""
         self.runs = {app: _read_runs(self.folders(app)) for app in apps_in(root)}
@@ -179,9 +184,10 @@ class Attachments:
         owner = self._sandbox.owner_of(user_of(plan))
         known = {volume.name: folders.content(volume.name, volume.folder) for volume in record.volumes}
         contents = {spec.name: known[spec.name] for spec in plan.volumes}
-        places = [] if request.work is None else [str(request.work / spec.path) for spec in plan.volumes]
         names, index = [path.name for path in contents.values()], self._ledger.state.applied
-        run = VolumeRun(request.run_id, str(request.run_folder), request.role, index, names, places)
+        paths, files = [spec.path for spec in plan.volumes], [spec.path for spec in plan.volumes if spec.is_file]
+        work = str(request.work or "")
+        run = VolumeRun(request.run_id, str(request.run_folder), request.role, index, names, work, paths, files)
 
         def prepare() -> None:
             for spec in plan.volumes:
@@ -217,9 +223,24 @@ class Attachments:
                     found.append((run, ProcessRun(folder, facts)))
                     continue
                 await self._runtime.abandon(folder)  # its supervisor was killed, and children may have survived
+            await self._collect(app, run)
             (self.folders(app).runs / run.run_id).unlink(missing_ok=True)
             del known[run.run_id]
         return found
+
+    async def release(self, app: str) -> None:
+        """Forget the runs that have ended; see `scheduler.agent.context.Volumes`."""
+        async with self.locks[app]:
+            await self.live(app)
+
+    async def _collect(self, app: str, run: VolumeRun) -> None:
+        """Move a file that an ended run saved by renaming it over its link into the volume."""
+        for folder, path in zip(run.folders, run.paths, strict=True) if run.work else ():
+            spec = VolumeSpec(folder.partition(".")[0], path, is_file=path in run.files)
+            try:
+                await trio.to_thread.run_sync(links.collect, Path(run.work), spec, self.folders(app).path / folder)
+            except (FailedError, OSError) as error:
+                self._note("volume.failed", f"what {app} wrote to {path} is not kept: {error}")
 
     async def fence(self, app: str) -> None:
         """Make the next start ask the leader. After a restart, this node's cluster state may be an older one."""

@@ -54,6 +54,24 @@ def link_volume(work: Path, spec: VolumeSpec, content: Path, owner: int | None) 
         place.symlink_to(target)
 
 
+def collect(work: Path, spec: VolumeSpec, content: Path) -> None:
+    """Put a file that has replaced the volume's link into the volume, and restore the link.
+
+    Raises:
+        FailedError: Something else has replaced the link.
+    """
+    if not os.path.lexists(work / spec.path):
+        return
+    with _checked_path(work, spec, content.parent, None) as place:
+        if place.is_symlink():
+            return
+        if not spec.is_file:
+            raise FailedError("the app replaced the volume's link with a folder")
+        place.rename(content / place.name)
+        sync_path(content)
+        place.symlink_to(content / place.name)
+
+
 def give_volume(content: Path, owner: int | None) -> None:
     """Give a volume to the app's user, which changes with the sandbox level. The folder itself is changed last."""
     wanted = os.getuid() if owner is None else owner

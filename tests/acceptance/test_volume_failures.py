@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import shutil
 import sqlite3
 import tarfile
@@ -162,11 +163,11 @@ def test_a_missing_folder_is_an_error_that_a_restore_cures(mesh):
     run(node, "apps", "stop", APP)
     (folder,) = node.home.glob(f"volumes/{APP}/data.*")
     shutil.rmtree(folder)
-    node.client.post(f"/v1/apps/{APP}/start", {})
-    wait_until("the replica says so", lambda: "is missing" in run(node, "apps", "why", APP).out)
-    wait_until("status says so", lambda: "is missing" in " ".join(node.status()["warnings"]))
-    assert not folder.exists()
-    run(node, "volumes", "restore", APP, number, "--yes")
+    with node.begin("apps", "start", APP):
+        wait_until("the replica says so", lambda: "is missing" in run(node, "apps", "why", APP).out)
+        wait_until("status says so", lambda: "is missing" in " ".join(node.status()["warnings"]))
+        assert not folder.exists()
+        run(node, "volumes", "restore", APP, number, "--yes")
     assert ask(node, APP, "/notes") == [1]
 
 
@@ -201,3 +202,41 @@ def test_another_app_cannot_read_a_volume_or_its_mirror(mesh):
         done = node.run("apps", "exec", "other", "-n", "--", "head", "-c6", str(database))
         assert (done.status, done.out) == (1, "")
     assert run(node, "apps", "exec", APP, "-n", "--", "head", "-c6", "data/notes.db").out.strip() == "SQLite"
+
+
+@pytest.mark.soak
+def test_a_file_saved_by_renaming_is_kept_and_a_damaged_volume_can_be_restored(mesh):
+    (node,) = mesh.start(1)
+    (source := mesh.folder / "source").mkdir()
+    save = "(cat state; echo {}) > new; mv new state"
+    command = f"trap '{save.format('stop')}; exit' TERM; sleep 600 & wait"
+    (source / "app.yaml").write_text(
+        f"name: {APP}\nkind: worker\nvolumes: {{data: {{file: state}}}}\n"
+        f"release_command: {json.dumps(save.format('release'))}\ncommand: {json.dumps(command)}\n"
+    )
+    run(node, "deploy", source)
+    run(node, "apps", "restart", APP)
+    assert run(node, "apps", "exec", APP, "-n", "--", "cat", "state").out.split() == ["release", "stop"]
+    run(node, "volumes", "snapshot", APP)
+    number = listed(node)["volumes"][0]["snapshot"]
+    run(node, "apps", "exec", APP, "-n", "--", "sh", "-c", "cd $FREECLOUD_VOLUME_DATA; echo x > locked; chmod 0 locked")
+    assert "was set aside" in run(node, "volumes", "restore", APP, number).err
+    assert run(node, "apps", "exec", APP, "-n", "--", "cat", "state").out.split() == ["release", "stop"]
+    assert len(listed(node)["set_aside"]) == len(list(node.home.glob(f"volumes/{APP}/data.*/locked"))) == 1
+
+
+@pytest.mark.soak
+def test_a_deploy_with_a_release_command_and_a_new_volume_waits_for_a_move(mesh):
+    node = mesh.start(3)[0]
+    deploy(node, mesh.folder, APP, "snapshots: off")
+    ask(node, APP, "/write/0/100", timeout=60)
+    source = mesh.folder / f"source-{APP}"
+    text = (source / "app.yaml").read_text().replace("volumes: {", "volumes: {more: more, ")
+    (source / "app.yaml").write_text(text + "release_command: touch more/released\n")
+    with Writer(mesh, APP) as writer, node.begin("volumes", "move", APP) as move:
+        wait_for_phases(node, ["saving"])
+        run(node, "deploy", source)
+        assert move.wait() == 0, move.stderr.read()
+        writer.wait_for_more()
+        writer.check(node)
+    run(node, "apps", "exec", APP, "-n", "--", "ls", "more/released")

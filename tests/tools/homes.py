@@ -50,7 +50,7 @@ from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
-from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes
+from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic, without_scratch
 
 HOMES = ROOT / "tests" / "acceptance" / "homes"
 

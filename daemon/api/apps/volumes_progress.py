@@ -97,7 +97,9 @@ class Progress:
             what, hint = f"the {NOUNS[line['action']]} of {app} failed", "the volumes are unchanged"
             raise by_name(self._services, FailedError(what, why=outcome.error, hint=hint, code="volume.failed"))
         if operation.kind in (OperationKind.RESTORE, OperationKind.IMPORT):
-            line["snapshot"], line["replaced"] = operation.snapshot or None, outcome.replaced or None
+            line["snapshot"], line["replaced"] = operation.snapshot or None, outcome.operation.replaced or None
+            if why := outcome.operation.unsaved:
+                line["warnings"].append(f"the former content was set aside, because its snapshot failed: {why}")
         if operation.kind is OperationKind.IMPORT:
             try:
                 await self.snapshot(Reason.MANUAL)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-import trio
-
 from consensus.ledger.volume_records import AppVolumes, VolumeChange, for_volumes
 from daemon.apps.volumes.repositories import Repositories
 from daemon.base.clock import deadline_in
@@ -32,7 +30,7 @@ class VolumeContext:
     attachments: Attachments
     tools: VolumeTools
     repositories: Repositories
-    scheduled: trio.Lock  # one scheduled snapshot at a time
+    saving: set[str]  # the apps whose scheduled snapshot is being taken
 
     @property
     def me(self) -> NodeId:

@@ -12,11 +12,16 @@ from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.operations import Operations
 from daemon.apps.volumes.snapshots import Snapshots
 from daemon.apps.volumes.usage import Usage
-from mesh.errors import ConflictError, FreecloudError
+from mesh.errors import ConflictError, FailedError, FreecloudError
+from scheduler.manifest.manifest import GRACE_S_MAX
 from scheduler.volumes.attachments import VolumeRun
 from scheduler.volumes.steps import may_write, next_step
 
 RETRY_S = 1.0
+CLOSE_SPARE_S = 60.0
+
+QUEUE_S = 10.0
+"""How long a scheduled snapshot waits for those of other apps, which spreads their load."""
 
 
 class AppDriver:
@@ -26,8 +31,9 @@ class AppDriver:
         self._context = context
         self._app = app
         self.snapshots = Snapshots(context, app)
-        self._operations = Operations(context, app, self.snapshots, self._stop_forbidden)
-        self._stopping = trio.Lock()
+        self._operations = Operations(context, app, self.snapshots, self._close)
+        self._is_closing = False  # the cluster state is known to be current, and forbids every run
+        self._queued_since = inf
         self.scope = trio.CancelScope()
 
     async def run(self) -> None:
@@ -37,41 +43,53 @@ class AppDriver:
                 nursery.start_soon(self._work)
                 nursery.start_soon(Usage(self._context, self._app, self.snapshots).run)
 
-    def _is_forbidden(self, run: VolumeRun) -> bool:
-        context = self._context
-        if self._app in context.attachments.blocked and run.role != "exec":
-            return True
-        is_known = context.core.ledger.state.applied >= run.index
-        return is_known and not may_write(context.record(self._app), context.me, run.folders)
+    def _forbidden_runs(self) -> list[VolumeRun]:
+        context, app = self._context, self._app
+        record, applied = context.record(app), context.core.ledger.state.applied
+        return [
+            run
+            for run in context.attachments.runs.get(app, {}).values()
+            if (app in context.attachments.blocked and run.role != "exec")
+            or ((self._is_closing or applied >= run.index) and not may_write(record, context.me, run.folders))
+        ]
 
     async def _guard(self) -> None:
         """Stop a run as soon as this node learns that its folders are held, or are no longer the volumes."""
         wait = self._context.waiter()
         while True:
-            if any(map(self._is_forbidden, self._context.attachments.runs.get(self._app, {}).values())):
+            if runs := self._forbidden_runs():
                 try:
-                    await self._stop_runs()
+                    await self._stop(runs)
                 except (FreecloudError, OSError) as error:
                     self._context.core.events.add("volume.failed", f"cannot stop {self._app}: {error}")
                     await trio.sleep(RETRY_S)
-                    continue
+                self._context.core.pulse.beat()
             await wait(inf)
 
-    async def _stop_forbidden(self) -> None:
-        await self._context.attachments.fence(self._app)
-        await self._stop_runs()
-
-    async def _stop_runs(self) -> None:
+    async def _stop(self, runs: list[VolumeRun]) -> None:
         attachments = self._context.attachments
-        async with self._stopping:
-            if not may_write(self._context.record(self._app), self._context.me):
-                with suppress(OSError):  # a full disk must not keep the app running; an operation sets it again
-                    await attachments.fence(self._app)
-            runs = [run for run in attachments.runs.get(self._app, {}).values() if self._is_forbidden(run)]
-            for replica in self._context.runner.replicas():
-                if (facts := replica.run_facts) is not None and facts.run_id in {run.run_id for run in runs}:
-                    await replica.yield_volumes()
-            await attachments.stop(self._app, runs.__contains__)
+        if not may_write(self._context.record(self._app), self._context.me):
+            with suppress(OSError):  # a full disk must not keep the app running; an operation sets it again
+                await attachments.fence(self._app)
+        for replica in self._context.runner.replicas():
+            if (facts := replica.run_facts) is not None and facts.run_id in {run.run_id for run in runs}:
+                await replica.yield_volumes()
+        await attachments.stop(self._app, runs.__contains__)
+
+    async def _close(self) -> None:
+        """Wait until the guard has stopped every run. A cancelled operation then leaves no replica half stopped."""
+        context, wait = self._context, self._context.waiter()
+        await context.attachments.fence(self._app)
+        self._is_closing = True
+        context.core.pulse.beat()
+        try:
+            with trio.move_on_after(GRACE_S_MAX + CLOSE_SPARE_S):
+                while context.attachments.runs.get(self._app):
+                    await wait(inf)
+                return
+        finally:
+            self._is_closing = False
+        raise FailedError(f"a process of {self._app} did not stop")
 
     async def _work(self) -> None:
         context, wait = self._context, self._context.waiter()
@@ -82,16 +100,23 @@ class AppDriver:
                     await self._operations.perform(record.operation)
                     continue
             elif record is not None and record.node == context.me:
-                due_at = self.snapshots.due_at(record)
-                await self._maintain(is_due=due_at <= trio.current_time())
+                due_at, now = self.snapshots.due_at(record), trio.current_time()
+                self._queued_since = min(self._queued_since, now) if due_at <= now else inf
+                if due_at <= now and context.saving and now < self._queued_since + QUEUE_S:
+                    due_at = now + RETRY_S
+                else:
+                    await self._maintain(is_due=due_at <= now)
             await wait(due_at)
 
     async def _maintain(self, *, is_due: bool) -> None:
         before = self.snapshots.problem
         try:
             if is_due:
-                async with self._context.scheduled:
+                self._context.saving.add(self._app)
+                try:
                     await self.snapshots.take(Reason.SCHEDULE)
+                finally:
+                    self._context.saving.discard(self._app)
             await self.snapshots.prune()
         except ConflictError:
             return  # an operation has begun

@@ -36,10 +36,10 @@ OLD_UPLOADS_EVERY_S = 6 * 3600.0
 def make_node(core: NodeCore, runner: Runner, files: Files, channel: Channel) -> VolumeNode:
     runtime, sandbox = runner.context.runtime, runner.context.sandbox
     attachments = Attachments(
-        core.identity.node_id, core.home.volumes, core.ledger, runtime, sandbox, core.pulse.reader
+        core.identity.node_id, core.home.volumes, core.ledger, runtime, sandbox, core.pulse.reader, core.events.add
     )
     tools = VolumeTools(runtime, sandbox, runner.context.allowance, Programs(channel, core.events.add))
-    return VolumeNode(VolumeContext(core, runner, sandbox, attachments, tools, Repositories(files), trio.Lock()))
+    return VolumeNode(VolumeContext(core, runner, sandbox, attachments, tools, Repositories(files), set()))
 
 
 class VolumeNode:

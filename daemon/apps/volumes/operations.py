@@ -11,6 +11,7 @@ from math import inf
 
 import trio
 
+from consensus.ledger.ledger_runs import RunState
 from consensus.ledger.volume_records import (
     AbortOperation,
     AdvanceOperation,
@@ -18,6 +19,7 @@ from consensus.ledger.volume_records import (
     OperationKind,
     Phase,
     Reason,
+    RecordSnapshot,
     VolumeOperation,
 )
 from daemon.apps.volumes.context import VolumeContext
@@ -29,6 +31,7 @@ from scheduler.volumes import links
 from scheduler.volumes.folders import sync_path
 from scheduler.volumes.steps import Step, fill_sources, next_step
 
+TRANSIENT = (UnavailableError, OutcomeUnknown, ConflictError)
 ATTEMPTS = 3
 RETRY_S = 1.0
 PLACE_S = 30.0
@@ -66,7 +69,7 @@ class Operations:
 
             nursery.start_soon(cancel_when_over)
             if error := await self._attempt(operation):
-                with suppress(ConflictError, UnavailableError, OutcomeUnknown):  # it has ended, or is tried again
+                with suppress(*TRANSIENT):  # it has ended, or is tried again
                     await self._context.propose(AbortOperation(self._app, operation.id, error))
             await trio.sleep(RETRY_S)
             nursery.cancel_scope.cancel()
@@ -79,7 +82,7 @@ class Operations:
                 record = await self._context.latest_record(self._app)
                 if record is not None and record.operation == operation:
                     await self._step(record, operation)
-            except (UnavailableError, OutcomeUnknown, ConflictError) as error:
+            except TRANSIENT as error:
                 problem = str(error)
                 await trio.sleep(RETRY_S)
             except (FreecloudError, OSError) as error:
@@ -98,7 +101,14 @@ class Operations:
             return
         if step is Step.STOP_AND_SAVE:
             await self._stop_app()
-        await self._snapshots.take(Reason.MOVE if is_move else Reason.RESTORE, (operation.id, operation.phase))
+        try:
+            await self._snapshots.take(Reason.MOVE if is_move else Reason.RESTORE, (operation.id, operation.phase))
+        except (FreecloudError, OSError) as error:
+            if is_move or isinstance(error, TRANSIENT):
+                raise
+            # People restore because a folder is damaged. It is set aside instead, so nothing is lost either way.
+            place = (self._app, record.repository, record.epoch, Reason.RESTORE)
+            await self._context.propose(RecordSnapshot(*place, (), 0, operation.id, operation.phase, str(error)))
 
     async def _fill(self, record: AppVolumes, operation: VolumeOperation) -> None:
         """Make the new folders equal to their sources.
@@ -142,7 +152,8 @@ class Operations:
         state, wait, began = self._context.core.ledger.state, self._context.waiter(), trio.current_time()
         while True:
             waited_s = trio.current_time() - began
-            if state.runs.of(self._app).active("") is None and (not is_move or self._is_built(record, waited_s)):
+            run = state.runs.of(self._app).active("")
+            if (run is None or run.state is RunState.PENDING) and (not is_move or self._is_built(record, waited_s)):
                 return
             if waited_s > PREPARE_S:
                 raise FailedError(f"{self._app} was not ready to stop after {PREPARE_S:g} s")

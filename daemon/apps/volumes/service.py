@@ -83,6 +83,9 @@ class VolumeService:
 
         return self._node.context.attachments.attach(AttachRequest(plan, role, work, run_folder, run_id, on_wait))
 
+    async def release(self, app: str) -> None:
+        await self._node.context.attachments.release(app)
+
     def was_paused(self, app: str, since: float) -> bool:
         return self._loaded is not None and self._loaded.context.attachments.was_paused(app, since)
 

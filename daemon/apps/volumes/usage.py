@@ -60,12 +60,14 @@ class Usage:
                 used[volume.name] = measure((content,), sys.maxsize)[0]
             else:
                 problems.append(str(missing_folder(self._app, volume.name)))
-        for link in (Path(link) for run in runs if run.role == "replica" for link in run.links):
+        for run, path in ((each, path) for each in runs if each.role == "replica" for path in each.paths):
             with suppress(OSError):  # the replica has ended
-                if not link.is_symlink() and link.exists():
-                    hint = "put it in a folder, and make that folder the volume"
+                if not (link := Path(run.work, path)).is_symlink() and link.exists():
+                    effect = (
+                        "snapshots miss its changes until it stops" if path in run.files else "its data is not kept"
+                    )
                     problems.append(
-                        f"the app replaced the link {link.name}, so what it writes there is not kept ({hint})"
+                        f"the app replaced the link {path}, so {effect} (make its parent folder the volume)"
                     )
         return used, problems
 

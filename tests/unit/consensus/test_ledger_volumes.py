@@ -87,7 +87,7 @@ def test_a_recovery_after_a_restore_uses_the_restored_snapshot(mesh):
     mesh.say(AdvanceOperation(APP, SECOND, Phase.COPYING))
     mesh.save(2, Reason.RESTORE, step=(SECOND, Phase.STOPPING))
     mesh.say(AdvanceOperation(APP, SECOND, Phase.FINISHING))
-    assert (mesh.record.volume(NAME).snapshot, mesh.state.outcome(SECOND).replaced) == (1, 2)
+    assert (mesh.record.volume(NAME).snapshot, mesh.state.outcome(SECOND).operation.replaced) == (1, 2)
 
 
 def test_retention_keeps_recent_daily_and_protected_snapshots(mesh):

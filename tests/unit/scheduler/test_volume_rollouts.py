@@ -55,3 +55,14 @@ def test_the_app_waits_for_a_node_that_is_down():
     plan = cluster.plan()
     assert not plan.entries
     assert [reason.text for reason in plan.reasons] == ["wait, because n2 has the app's volumes, and is down"]
+
+
+def test_a_release_command_that_waits_on_the_old_node_follows_the_volumes():
+    cluster = Pinned()
+    cluster.deploy(replace(NOTES, release_command="migrate"))
+    cluster.act()
+    old, cluster.home = cluster.home, member(3).node_id
+    cluster.act()
+    cluster.act()
+    runs = [(run.node, run.state.value) for run in cluster.runs.of("notes").runs]
+    assert runs == [(old, "failed"), (cluster.home, "pending")]

@@ -180,7 +180,7 @@ class _Unpacker:
     def _count_entry(self) -> None:
         self._entries += 1
         if self._entries > (limit := max(ENTRIES_MIN, self._bytes_max // BYTES_PER_ENTRY)):
-            raise _refusal(f"the archive has more than {limit:,} entries", "raise the volume's `size`")
+            raise _refusal(f"the archive has more than {limit:,} entries", "free disk space on the volume's node")
 
     def _make_directories(self, parts: tuple[str, ...]) -> None:
         if parts in self._directories:
@@ -213,7 +213,7 @@ class _Unpacker:
         self._bytes += sum(length for _, length in ranges)
         if max(self._bytes, member.size) > self._bytes_max:
             why = f"the unpacked files are larger than the limit of {mebibytes(self._bytes_max)}"
-            raise _refusal(why, "raise the volume's `size`")
+            raise _refusal(why, "free disk space on the volume's node")
         with path.open("xb", buffering=0) as file:
             for start, length in ranges:
                 for offset in range(start, start + length, BLOCK_BYTES):

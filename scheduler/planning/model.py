@@ -10,18 +10,21 @@ from collections.abc import Mapping
 from dataclasses import field
 from enum import Enum
 from math import inf
+from typing import TYPE_CHECKING
 
 from consensus.ledger.ledger_entries import Entry
 from consensus.ledger.ledger_runs import NO_RUNS, AppRuns, LastStop, RunRecord
 from consensus.ledger.ledger_sleep import Phase, SleepRecord
 from consensus.ledger.records import App, Assignment, Member, MemberStatus, Memory, Out, Release
-from consensus.ledger.volume_records import AppVolumes, Outcome
 from gossip.members import MemberState
 from gossip.record import NodeRecord, ReplicaHealth, ReplicaReport
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.manifest.manifest import UNTRUSTED_APPS_LEVEL, Manifest, decode_manifest
+
+if TYPE_CHECKING:  # an untrusted node imports this module, and has no use for these
+    from consensus.ledger.volume_records import AppVolumes, Outcome
 
 EXCLUSIVE_WAIT_S = 15.0
 """How long an exclusive replica may still run after its assignment ended: its shim kills it 8 s after the daemon's

@@ -15,12 +15,15 @@ from daemon.apps.volumes.context import VolumeContext
 from daemon.apps.volumes.snapshots import Snapshots
 from mesh.errors import ConflictError, OutcomeUnknown, UnavailableError
 from mesh.loop.sleep import beat
-from scheduler.agent.disk_watch import WALK_SHARE_MAX, measure
+from scheduler.agent.disk_watch import NOISE_BYTES, WALK_SHARE_MAX, measure
 from scheduler.manifest.manifest import show_size
 from scheduler.volumes.attachments import VolumeRun, missing_folder
 from scheduler.volumes.steps import UNNAMED
 
 MEASURE_EVERY_S = 5.0
+STEADY_SHARE_MAX = 0.001
+"""Of one core."""
+
 CHANGE_SHARE = 0.05
 """A smaller change of a volume's size is not worth a Raft entry."""
 
@@ -34,24 +37,35 @@ class Usage:
         self._snapshots = snapshots
         self._used: dict[str, int] = {}
         self._problems: list[str] = []
+        self._walked_at, self._walk_s, self._free_bytes = -inf, 0.0, 0
 
     async def run(self) -> None:
-        context, due_at, epoch = self._context, -inf, 0
+        context, epoch = self._context, 0
         while True:
-            record, now = context.record(self._app), trio.current_time()
+            record = context.record(self._app)
             if record is None or record.node != context.me:
                 context.attachments.blocked.pop(self._app, None)
             else:
                 if record.epoch != epoch and epoch:
                     self._snapshots.forget_failures()
-                if now >= due_at or record.epoch != epoch:
+                if record.epoch != epoch or self._is_due():
                     runs = list(context.attachments.runs.get(self._app, {}).values())
+                    began, self._free_bytes, epoch = trio.current_time(), self._free(), record.epoch
                     self._used, self._problems = await trio.to_thread.run_sync(self._measure, record, runs)
-                    wait_s = max(MEASURE_EVERY_S, (trio.current_time() - now) / WALK_SHARE_MAX)
-                    due_at, epoch = now + (1.0 if context.core.headroom.is_disk_full() else wait_s), record.epoch
+                    self._walked_at, self._walk_s = began, trio.current_time() - began
                 self._block_if_full()
                 await self._report(record)
             await beat()
+
+    def _free(self) -> int:
+        return self._context.core.headroom.disk_use().free_bytes
+
+    def _is_due(self) -> bool:
+        """Check whether to walk the folders again. A large volume is walked rarely while the free space is steady."""
+        is_steady = abs(self._free() - self._free_bytes) < NOISE_BYTES
+        least_s = 0.0 if self._context.core.headroom.is_disk_full() and not is_steady else MEASURE_EVERY_S
+        share = STEADY_SHARE_MAX if is_steady else WALK_SHARE_MAX
+        return trio.current_time() - self._walked_at >= max(least_s, self._walk_s / share)
 
     def _measure(self, record: AppVolumes, runs: list[VolumeRun]) -> tuple[dict[str, int], list[str]]:
         folders, used, problems = self._context.attachments.folders(self._app), {}, []

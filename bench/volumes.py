@@ -3,8 +3,8 @@
 The volume is one SQLite database of random blobs, on a mesh of three nodes. Before each snapshot and each move the app
 rewrites 50 MB, and a client adds a row every 20 ms throughout. Both figures are the longest time between two of its
 acknowledged writes. Memory is the peak PSS of restic, the sandboxed worker and their supervisors, on all nodes
-together. The peer for the pause is `cp` of the database, which a stopped app would wait for. `--count` is the number of
-snapshots and of moves at each size.
+together, and the largest daemon's peak resident size. The peer for the pause is `cp` of the database, which a stopped
+app would wait for. `--count` is the number of snapshots and of moves at each size.
 """
 
 from __future__ import annotations
@@ -52,7 +52,12 @@ def _measure_size(run: Run, nodes: Cluster, name: str) -> None:
         run.note(f"{label}, {name}")
         gaps, peaks = zip(*(_trial(nodes, command) for _ in range(run.count)), strict=True)
         run.medians(f"{label}, {name}", gaps, target=target, peer=("cp", copies) if command == "snapshot" else None)
-        run.figure(Figure(f"{command} memory, {name}", max(peaks), "MiB", f"peak of {run.count}"))
+        run.figure(Figure(f"{command} memory of the tools, {name}", max(peaks), "MiB", f"peak of {run.count}"))
+    run.figure(Figure(f"largest daemon, {name}", max(map(_peak_mib, nodes.nodes)), "MiB", "peak resident"))
+
+
+def _peak_mib(node: Daemon) -> float:
+    return int(read_file(f"/proc/{node.pid}/status").partition(b"VmHWM:")[2].split()[0]) / 1024
 
 
 def _trial(nodes: Cluster, command: str) -> tuple[float, float]:
@@ -95,8 +100,9 @@ def _tools_mib(folder: Path) -> float:
             and words[1].startswith(str(folder))
             and "/.jobs/" in words[1]
         ):
-            with suppress(OSError):  # it has ended
-                total += sum(pss_mib(each) for each in (pid, *descendants(pid)))
+            for each in (pid, *descendants(pid)):
+                with suppress(NotMeasuredError):  # it has ended
+                    total += pss_mib(each)
     return total
 
 
@@ -109,7 +115,7 @@ def _copy_s(folder: Path) -> float:
     return took_s
 
 
-CLAIM = Claim("volumes", __doc__, measure, smoke=1, full=3, realtime=False, parts=tuple(SIZES_MB))
+CLAIM = Claim("volumes", __doc__, measure, smoke=3, full=3, realtime=False, parts=tuple(SIZES_MB))
 
 if __name__ == "__main__":
     sys.exit(main(CLAIM))

@@ -18,8 +18,10 @@ from scheduler.runtimes.shim_wire import PAUSE_S_MAX
 SETTLE_S_MAX = 3.0
 """A thread stops only when its system call returns, such as a long `fsync`."""
 
-RETRY_EVERY_S = 1.0
-"""A parent cannot stop while it waits in `vfork` for a stopped child, so the attempt is then begun again."""
+POLL_S_MIN, POLL_S_MAX = 0.002, 0.1
+
+NOT_EXECUTED = 0x40
+"""PF_FORKNOEXEC in the flags of /proc/PID/stat: the process has not called `exec` since it was forked."""
 
 
 class Pause:
@@ -34,7 +36,7 @@ class Pause:
     def begin(self) -> bool:
         """Stop every process, and return whether all threads have stopped."""
         self.end("")
-        began = attempt = time.monotonic()
+        began = time.monotonic()
         settled: list[int] | None = None
         while (now := time.monotonic()) < began + SETTLE_S_MAX:
             processes = descendants(os.getpid())
@@ -43,16 +45,17 @@ class Pause:
                 self._until = now + PAUSE_S_MAX
                 return True
             settled = None if running else processes
-            if now > attempt + RETRY_EVERY_S and any(_is_forking(pid) for pid in running):
-                self.end("")
-                attempt = now
-                time.sleep(0.05)
-            for pid in running:
+            # A parent cannot stop while it waits in `vfork`, so its child must be left to reach `exec`.
+            waiting = [pid for pid in running if pid in self._stopped]
+            needed = {child for pid in waiting for child in descendants(pid) if _has_not_executed(child)}
+            for pid in needed.intersection(self._stopped):
+                kill(pid, _signal.SIGCONT)
+            for pid in (each for each in running if each not in needed):
                 kill(pid, _signal.SIGSTOP)
                 if pid not in self._stopped:
                     self._stopped.append(pid)
             if running:
-                time.sleep(0.002)
+                time.sleep(min(POLL_S_MAX, max(POLL_S_MIN, (now - began) / 4)))
         self.end(f"the app did not pause within {SETTLE_S_MAX:g} s")
         return False
 
@@ -84,7 +87,6 @@ def _is_running(pid: int) -> bool:
     return any(state and state[0] not in (b"T", b"t", b"Z", b"X") for state in states)
 
 
-def _is_forking(pid: int) -> bool:
-    """Return whether a process may be waiting for a child that has not called `exec` yet."""
-    own = read_file(f"/proc/{pid}/cmdline")
-    return any(read_file(f"/proc/{child}/cmdline") == own for child in descendants(pid))
+def _has_not_executed(pid: int) -> bool:
+    fields = read_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    return len(fields) > 6 and bool(int(fields[6]) & NOT_EXECUTED)

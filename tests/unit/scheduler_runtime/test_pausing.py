@@ -9,6 +9,7 @@ from scheduler.runtimes import shim_pause
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.sandbox import SandboxLevel
 from scheduler.runtimes.shim_memory import descendants
+from tests.tiers import sized
 from tests.unit.scheduler_runtime.launching import bare_sandbox, hear, launch_python, soon
 from tests.unit.scheduler_runtime.rungs import GROUPS, rung
 from tests.unit.scheduler_runtime.test_one_off import until
@@ -38,7 +39,7 @@ async def test_nothing_is_written_during_a_pause(which, home):
         run = await ProcessRuntime(sandbox, groups=GROUPS).start(launch, deadline=soon())
         await caller.hear()
         await until(counter.exists)
-        for _ in range(3):
+        for _ in range(sized(10, full=300)):
             assert await run.pause()
             size = counter.stat().st_size
             assert await run.renew(launch.entitled)

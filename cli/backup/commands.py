@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 EXTRACT_EXAMPLE = """freecloud backup extract /mnt/usb --table users -o u.sql
   freecloud backup extract /mnt/usb --folder pics -o pics
-  freecloud backup extract /mnt/usb --volume wiki/data -o data"""
+  freecloud backup extract /mnt/usb --volume wiki/db -o db"""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:

@@ -43,6 +43,7 @@ class FakeLedger:
             runs=self._cluster.runs,
             hosted={},
             sleep=SimpleNamespace(nodes={}),
+            volumes=SimpleNamespace(apps={}, outcomes=()),
         )
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:

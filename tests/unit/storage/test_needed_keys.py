@@ -8,6 +8,7 @@ from math import inf
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import trio
 from hypothesis import HealthCheck, settings
@@ -61,7 +62,7 @@ class Late(RuleBasedStateMachine):
         self.secrets = SealedSecrets(ledger, KeyHolder(identity))
         self.keys = SealedBucketKeys(ledger, self.secrets)
         nothing: Any = None
-        self.rekey = Rekey(nothing, nothing, self.keys, Jobs(), nothing, nothing)
+        self.rekey = Rekey(Mock(), nothing, self.keys, Jobs(), nothing, nothing)
         self.proposed: list[Entry] = []
         self.joined = 1
         trio.run(lambda: self.keys.make(ID, deadline=inf))

@@ -12,7 +12,7 @@ from contextlib import closing
 import pytest
 
 from bench.meshes import scratch
-from tests.e2e.cluster import cluster, wait_until
+from tests.e2e.cluster import Cluster, cluster, wait_until
 from tests.e2e.mounts import can_mount, small_disk
 from tests.e2e.notes_app import Writer, ask, deploy, writers
 from tests.tools.restic import require_restic
@@ -31,7 +31,7 @@ def mesh():
 
 def run(node, *words):
     done = node.run(*map(str, words))
-    assert done.status == 0, done.err
+    assert done.status == 0, done.err + Cluster._log(node)
     return done
 
 

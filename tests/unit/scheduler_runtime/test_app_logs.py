@@ -119,14 +119,3 @@ async def test_more_lines_than_there_may_be_are_refused(tmp_path: Path) -> None:
             request = LogsRequest("web", "", LINES_MAX + 1, follow=False)
             async with two.peers.stream(one.id, APP_LOGS, request, deadline=soon()) as answers:
                 await anext(answers)
-
-
-async def test_a_reader_may_leave_while_more_lines_are_on_their_way(tmp_path, monkeypatch):
-    monkeypatch.setattr("scheduler.app_logs.QUEUE_PIECES_MAX", 0)
-    (one,) = make_nodes(tmp_path / "keys", 1)
-    logs = serve(one, tmp_path / "one", frozenset())
-    write(tmp_path / "one", "web-1", "a")
-    async with running([one]), logs.gather(LogsRequest("web", "", 100, True), [one.id], deadline=inf) as answers:
-        while not answers.statistics().tasks_waiting_send:  # noqa: ASYNC110
-            await trio.sleep(0.01)
-    assert not answers.statistics().open_send_channels

@@ -118,13 +118,13 @@ class AppLogs:
             resume: Follow a node again after its link was lost, beginning with the lines that were missed.
         """
         send, receive = trio.open_memory_channel[NodeLogs](QUEUE_PIECES_MAX)
-        async with trio.open_nursery() as nursery:
-            for node_id in nodes:
-                nursery.start_soon(self._ask, node_id, request, deadline, resume, send.clone())
-            send.close()
-            async with receive:
+        with receive:  # closed last, because a task that is still sending would fail on a closed channel
+            async with trio.open_nursery() as nursery:
+                for node_id in nodes:
+                    nursery.start_soon(self._ask, node_id, request, deadline, resume, send.clone())
+                send.close()
                 yield receive
-            nursery.cancel_scope.cancel()
+                nursery.cancel_scope.cancel()
 
     async def _ask(
         self,

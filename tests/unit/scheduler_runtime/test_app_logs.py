@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import aclosing, asynccontextmanager
 from math import inf
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -11,7 +13,7 @@ import trio
 from mesh.errors import UsageError
 from scheduler.app_logs import APP_LOGS, END_OF_TAIL, LINES_MAX, AppLogs
 from scheduler.runtimes.logs import log_path
-from scheduler.runtimes.messages import LogsRequest
+from scheduler.runtimes.messages import LogLines, LogsRequest
 from scheduler.runtimes.shim_log import RotatedLog
 from tests.unit.mesh.nodes import Node, make_nodes, running
 
@@ -119,3 +121,22 @@ async def test_more_lines_than_there_may_be_are_refused(tmp_path: Path) -> None:
             request = LogsRequest("web", "", LINES_MAX + 1, follow=False)
             async with two.peers.stream(one.id, APP_LOGS, request, deadline=soon()) as answers:
                 await anext(answers)
+
+
+async def test_a_reader_may_leave_at_the_moment_when_a_piece_arrives(tmp_path):
+    async def pieces():
+        while True:
+            await trio.lowlevel.checkpoint()
+            yield LogLines("web-1", (), False)
+
+    @asynccontextmanager
+    async def stream(*arguments, deadline):
+        async with aclosing(pieces()) as answers:
+            yield answers
+
+    logs, request = AppLogs(tmp_path, SimpleNamespace(stream=stream), frozenset), LogsRequest("web", "", 1, True)
+    for turns in [*range(4)] * 20:  # trio runs the tasks of one turn in a random order
+        async with logs.gather(request, ["node"], deadline=inf) as answers:
+            assert (await answers.receive()).lines.replica_id == "web-1"
+            for _ in range(turns):
+                await trio.lowlevel.checkpoint()

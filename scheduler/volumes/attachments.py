@@ -230,8 +230,11 @@ class Attachments:
 
     async def release(self, app: str) -> None:
         """Forget the runs that have ended; see `scheduler.agent.context.Volumes`."""
-        async with self.locks[app]:
-            await self.live(app)
+        try:
+            async with self.locks[app]:
+                await self.live(app)
+        except OSError as error:  # the caller is the replica runner, whose failure would stop the node
+            self._note("volume.failed", f"cannot update the list of the runs of {app}: {error}")
 
     async def _collect(self, app: str, run: VolumeRun) -> None:
         """Move a file that an ended run saved by renaming it over its link into the volume."""

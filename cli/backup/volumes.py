@@ -34,7 +34,7 @@ EXPORT_S = 1800.0
 """The node may have to download restic before the first byte."""
 
 IMPORT_S = 6 * 3600.0
-"""How long a repeated restore waits for an import that the interrupted one began."""
+"""The time that a repeated restore waits for an import that the interrupted one began."""
 
 POLL_S = 0.5
 

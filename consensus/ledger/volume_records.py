@@ -141,7 +141,7 @@ class Leftover:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How an operation ended."""
+    """The result of an operation that has committed or was aborted."""
 
     app: str
     operation: VolumeOperation

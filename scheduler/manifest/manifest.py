@@ -315,7 +315,7 @@ class Manifest:
 
     @property
     def failover_s(self) -> float:
-        """How long the node of the app's volumes must be down before they are recovered elsewhere; 0 for never."""
+        """The downtime of the volumes' node after which they are recovered elsewhere; 0 for never."""
         return self.volumes[0].failover_s if self.volumes else 0.0
 
     @property

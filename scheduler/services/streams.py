@@ -13,7 +13,7 @@ import trio
 from mesh.http.streams import BROKEN, PIECE_BYTES
 
 HALF_CLOSED_S = 600.0
-"""How long a half-closed connection may be silent. One whose client has left looks the same."""
+"""The idle timeout of a half-closed connection, which cannot be told from one whose client has left."""
 
 LINGER_S = 0.25
 """The time for the last bytes to be delivered after one side broke, before the other side is reset."""

@@ -24,7 +24,7 @@ from mesh.errors import DeadlineError, FreecloudError, RefusedError, Unavailable
 
 RELEASE_SNAPSHOT_S = 120.0
 EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
-"""How long `down` waits for the apps to exit, and then for the snapshots. Its client waits 120 s for each line."""
+"""The timeouts of `down` for the apps' exit and for the snapshots. Its client waits 120 s for each line."""
 
 
 async def _snapshot(services: Services, record: AppVolumes, reason: Reason, limit_s: float) -> int:

@@ -23,10 +23,10 @@ REPEAT_S = 10.0
 
 SNAPSHOT_S = 6 * 3600.0
 START_S = 120.0
-"""How long to wait for the app to be healthy after an operation."""
+"""The timeout for the app to become healthy after an operation."""
 
 VISIBLE_S = 30.0
-"""How long this node's cluster state may lack an operation that was committed."""
+"""The timeout for a committed operation to appear in this node's cluster state."""
 
 NOUNS = {"move": "move", "restore": "restore", "import": "import", "recover": "recovery"}
 

@@ -21,7 +21,7 @@ RETRY_S = 1.0
 CLOSE_SPARE_S = 60.0
 
 QUEUE_S = 10.0
-"""How long a scheduled snapshot waits for those of other apps, which spreads their load."""
+"""The longest wait of a scheduled snapshot for those of other apps, which spreads their load."""
 
 
 class AppDriver:

@@ -48,7 +48,7 @@ LOCK_BYTES_MAX = 16 * KIB
 LOCKS_MAX = 64
 
 RETRY_S = 20.0
-"""How long restic may retry a request while the store is unavailable. By itself it would go on for 15 minutes."""
+"""The time limit of restic's retries while the store is unavailable. By itself it would go on for 15 minutes."""
 
 RETRIED_MAX = 64
 """Requests that may be waiting for a retry. restic has five connections."""
@@ -96,7 +96,7 @@ class RepositoryStore(Protocol):
 async def serve_repository(
     store: RepositoryStore, *, check_write: CheckWrite | None = None
 ) -> AsyncIterator[Repository]:
-    """Serve a repository during the block. If the store fails for good, cancel the block and raise that error.
+    """Serve a repository during the block. If the store fails permanently, cancel the block and raise that error.
 
     Args:
         check_write: Awaited before each write and delete, and again before a write is committed. It raises

@@ -98,6 +98,7 @@ async def _serve(
         raise ProtocolError(f"unexpected first message from the daemon: {type(begin).__name__}")
     resource.setrlimit(resource.RLIMIT_DATA, (begin.memory_bytes_max, begin.memory_bytes_max))
     access = access_by(line, begin, lease)
+    access.instance_urls.postgres_socket = begin.postgres_socket
     access.holders = routes = HolderRoutes(access, begin, holders)
     worker = Worker(forks, replace(begin, password="", salt=b"", pem="", shards_key=b""), access, routes.serve)
     ends = TunnelEnds(worker.locks, access, line.say)

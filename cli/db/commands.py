@@ -12,6 +12,7 @@ from cli import output
 from cli.db import attach, migrate, shards
 from cli.db.dialects import takes_dialect, translated
 from cli.db.formulas import escape_formulas
+from cli.db.postgres import commands as postgres
 from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, common_to_sql, mistake_in, place_of
 from cli.db.text_input import stdin_lines
 from cli.options import client_of, verb, verbose, verbs
@@ -69,6 +70,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         common_to_sql(file)
     _configure_import(verb(place, "import", "create or fill a table from a CSV file", _import, IMPORT_EXAMPLE))
     common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))
+    postgres.configure(place)
     attach.configure(place)
     shards.configure(place)
 

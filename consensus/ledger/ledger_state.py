@@ -53,6 +53,7 @@ from consensus.ledger.ledger_facts import (
 from consensus.ledger.ledger_hosted import HostedState
 from consensus.ledger.ledger_packages import PackagesState
 from consensus.ledger.ledger_ports import PortsState
+from consensus.ledger.ledger_postgres import PostgresState
 from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
@@ -107,6 +108,7 @@ class LedgerState:
         """The active members that run in a provider's container."""
         self.packages = PackagesState(lambda: self._facts)
         self.ports = PortsState(lambda: self._facts, self.runs.is_stopped, self.run)
+        self.postgres = PostgresState(lambda: self._facts)
         self.sites = SitesState(lambda: self._facts)
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
@@ -127,6 +129,7 @@ class LedgerState:
             self.packages,
             self.ports,
             self.volumes,
+            self.postgres,
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
@@ -305,6 +308,7 @@ class LedgerState:
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)
             self.volumes.forget(entry.node_id)
+            self.postgres.forget(entry.node_id)
         return result
 
     def snapshot(self) -> bytes:

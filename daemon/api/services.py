@@ -22,6 +22,7 @@ from daemon.files.remotes.service import RemoteService
 from daemon.monitoring.alerts.service import AlertService
 from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.families import ReadSample
+from daemon.postgres.service import PostgresService
 from daemon.providers.keeper.service import Keeper
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.database import Database
@@ -73,6 +74,7 @@ class Services(NodeCore):
     connector: ServiceConnector
     ports: PublishedPorts
     volumes: VolumeService
+    postgres: PostgresService
     domains: Domains
     files: Files
     versions: Versions

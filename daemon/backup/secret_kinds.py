@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
+from consensus.ledger.postgres_records import SECRET as POSTGRES
 from daemon.apps.domains.certificates import ACCOUNT_KEY
 from daemon.apps.domains.certificates import PREFIX as CERTIFICATE
 from daemon.backup import MARKER
@@ -43,6 +44,7 @@ TREATMENTS = {
     REMOTES: Treatment.CONVERTED,
     INSTANCE_SECRET: Treatment.CONVERTED,
     BUCKET_DATA_KEY: Treatment.LEFT_OUT,  # restored files are encrypted under new keys
+    POSTGRES: Treatment.LEFT_OUT,  # a restore creates a new server
     SQL_SALT: Treatment.LEFT_OUT,  # each mesh makes its own
     SCHEDULE: Treatment.LEFT_OUT,  # a copy would prune the backups of the original
     MARKER: Treatment.LEFT_OUT,

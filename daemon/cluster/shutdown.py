@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from enum import Enum
 from typing import TYPE_CHECKING
 
@@ -85,6 +85,7 @@ class Shutdown:
         groups: ControlGroups,
         ingress: Ingress,
         local: LocalReplicas,
+        stop_postgres: Callable[[], Awaitable[None]],
         note: Callable[[str, str], None],
     ) -> None:
         self._ledger = ledger
@@ -93,6 +94,7 @@ class Shutdown:
         self._groups = groups
         self._ingress = ingress
         self._local = local
+        self._stop_postgres = stop_postgres
         self._note = note
         self.servers: list[HttpServer] = []
         """The API and S3 servers."""
@@ -101,6 +103,7 @@ class Shutdown:
         """Stop the apps unless the daemon only restarts, notify the other nodes, and finish open responses."""
         if leaving is not ShutdownReason.FOR_A_MOMENT:
             await self._runner.stop_all(deadline=deadline_in(SHUTDOWN_S))
+            await self._stop_postgres()
         with trio.move_on_after(SHUTDOWN_S):
             if leaving is ShutdownReason.FOR_GOOD:
                 await trio.to_thread.run_sync(self._groups.release)

@@ -17,11 +17,13 @@ HOME/
   chunks/            encrypted file chunks, by hash
   apps/ logs/        local app replicas and their output
   volumes/           the volumes of apps, unencrypted, and their mirrors for snapshots
+  postgres/          this node's copy of the managed PostgreSQL server, unencrypted
   metrics/           48 hours of this node's metrics, one file per hour
   builds/ venvs/     apps' build results, download caches and Python environments
   packages/          runtimes and tools from conda-forge
   run/daemon.sock    the API socket for the local owner (0600, peer credentials)
   run/services.sock  where the supervisor processes of apps ask for the services in `uses` (0600)
+  run/postgres.sock  where the SQL process asks for connections to the managed PostgreSQL server
   sql/               the SQL socket for the local owner, under the name that PostgreSQL clients expect
   ports.json         the ports in use, kept across restarts
   lost+found/        quarantined state, which is never deleted
@@ -144,6 +146,14 @@ class Home:
     @property
     def services_socket(self) -> Path:
         return self.root / "run" / "services.sock"
+
+    @property
+    def postgres_socket(self) -> Path:
+        return self.root / "run" / "postgres.sock"
+
+    @property
+    def postgres(self) -> Path:
+        return self.root / "postgres"
 
     @property
     def sql(self) -> Path:

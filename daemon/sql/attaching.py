@@ -87,9 +87,10 @@ async def store_instance(
     address: Address,
     size: int | None,
     before: tuple[int, Instance | None],
+    role: str = "",
 ) -> Instance:
     """Store an instance without trying its URL. `before` is as `_check_name` returns it."""
-    (entry, known), role = before, BACKEND if size is None else HOLDER
+    (entry, known), role = before, role or (BACKEND if size is None else HOLDER)
     with trio.CancelScope(shield=True):  # a client that leaves must not stop it halfway; every step has a deadline
         instance = replace(
             known or Instance(await _new_oid(core), name, OWNER.oid, role=role, id=secrets.token_hex(8)),

@@ -112,6 +112,7 @@ class Database:
         secrets: The store's encryption key, the local owner's password and other credentials.
         note: Records an event, as (kind, text).
         program: The command line of the process.
+        postgres: The daemon's socket for connections to the managed PostgreSQL server.
     """
 
     def __init__(
@@ -125,7 +126,9 @@ class Database:
         limits: NodeLimits,
         note: Callable[[str, str], None],
         program: Sequence[str] = (sys.executable, "-P", "-m", "query.process"),
+        postgres: Path | None = None,
     ) -> None:
+        self._postgres = postgres
         self._listeners = tuple(listeners)
         self._ledger = ledger
         self._store = store
@@ -337,6 +340,7 @@ class Database:
             node=self._shards.me,
             shards=str(self._shards.folder),
             shards_key=self._shards.key,
+            postgres_socket=str(self._postgres or ""),
         )
 
     async def _listen(self, line: NodeChannel, nursery: trio.Nursery, is_current: Callable[[], bool]) -> None:

@@ -49,6 +49,7 @@ from daemon.monitoring.export.service import Exports
 from daemon.monitoring.metrics.collector import Collector
 from daemon.monitoring.metrics.families import read_sample
 from daemon.monitoring.metrics.recorder import Recorder
+from daemon.postgres.service import PostgresService
 from daemon.providers.keeper.service import Keeper
 from daemon.secrets.unlocked import UnlockedKey
 from daemon.sql.app_databases import AppDatabases
@@ -150,6 +151,7 @@ class AppServices:
             groups=confinement.groups,
             ingress=self._ingress,
             local=self._local,
+            stop_postgres=self._postgres.stop,
             note=mesh.events.add,
         )
 
@@ -387,7 +389,8 @@ class AppServices:
         TunnelServer(mesh.ledger, mesh.server, mesh.listeners.sql)
         locks = LockTunnels(self._me, mesh.ledger, mesh.peers, mesh.server)
         calls = self._shard_calls = ShardCalls(self._me, mesh.home.shards, mesh.shards_key, mesh.peers, mesh.server)
-        return Database(listeners, mesh.ledger, mesh.store, locks, calls, secrets, mesh.config.limits, mesh.events.add)
+        limits, note, postgres = mesh.config.limits, mesh.events.add, mesh.home.postgres_socket
+        return Database(listeners, mesh.ledger, mesh.store, locks, calls, secrets, limits, note, postgres=postgres)
 
     # --- metrics and the gossip record --------------------------------------------------------------------------
 
@@ -457,6 +460,7 @@ class AppServices:
         self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
         self._ports = PublishedPorts(core, server, self._connector, self._runner.ports_in_use)
         self._volumes: VolumeService = VolumeService(core, self._runner, storage.files, self._channel, server)
+        self._postgres = PostgresService(core, self._runner, storage.files, self._channel, server)
         self._keeper = Keeper(core, self._sleep)
         self._shards = Shards(core, mesh.store, self._shard_calls)
         self._exports = Exports(core, self._read_sample, server)
@@ -481,6 +485,7 @@ class AppServices:
     def _start_features(self) -> None:
         tasks = self._mesh.tasks
         tasks.start("volumes", self._volumes.run)
+        tasks.start("PostgreSQL", self._postgres.run)
         tasks.start("sleep", self._sleep.run)
         tasks.start("keeper", self._keeper.run)
         tasks.start("export", self._exports.run)
@@ -514,6 +519,7 @@ class AppServices:
             connector=self._connector,
             ports=self._ports,
             volumes=self._volumes,
+            postgres=self._postgres,
             domains=self._domains,
             files=self._storage.files,
             chunks=self._storage.chunks,

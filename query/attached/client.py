@@ -62,10 +62,16 @@ class InstanceClient:
     Args:
         settings: Startup parameters.
         timeout_s: For the whole login; by default the URL's `connect_timeout`.
+        connection: A non-blocking socket to use instead of connecting to the address.
     """
 
     def __init__(
-        self, address: Address, settings: Mapping[str, str] = DEFAULT_SETTINGS, *, timeout_s: float | None = None
+        self,
+        address: Address,
+        settings: Mapping[str, str] = DEFAULT_SETTINGS,
+        *,
+        timeout_s: float | None = None,
+        connection: socket.socket | None = None,
     ) -> None:
         self._address = address
         self._deadline = time.monotonic() + (address.connect_s if timeout_s is None else timeout_s)
@@ -74,7 +80,7 @@ class InstanceClient:
         self._is_logged_in = self.is_closed = self.is_in_transaction = False
         self.notices: list[Notice] = []
         """Those of the login."""
-        self.socket: socket.socket = open_socket(address, self._deadline)
+        self.socket: socket.socket = connection or open_socket(address, self._deadline)
         try:
             self._log_in(settings)
         except OSError:

@@ -13,10 +13,10 @@ from query.catalog.definitions import CATALOG, Instance
 from query.store.entries import SQL, Commit, ObjectChange
 from query.types import Value
 
-__all__ = ["BACKEND", "HOLDER", "Instance", "change_entry", "read_instances", "read_versions"]
+__all__ = ["BACKEND", "HOLDER", "MANAGED", "Instance", "change_entry", "read_instances", "read_versions"]
 
-BACKEND, HOLDER = "database", "holder"
-"""The values of `Instance.role`."""
+BACKEND, HOLDER, MANAGED = "database", "holder", "managed"
+"""The values of `Instance.role`. The last is for a database on the mesh's own PostgreSQL server."""
 
 _DATABASES = "SELECT entry, definition FROM names JOIN objects USING (oid) WHERE space = 'databases' ORDER BY name"
 

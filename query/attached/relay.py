@@ -9,6 +9,7 @@ import socket
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -17,12 +18,14 @@ from mesh.errors import FreecloudError
 from query.attached.address import parse_url
 from query.attached.boundaries import Boundaries
 from query.attached.client import CANCEL_S, CHUNK_BYTES, InstanceClient
+from query.attached.instances import MANAGED
+from query.attached.managed import WAIT_S, ManagedServer, Route
 from query.attached.transport import WOULD_BLOCK
 from query.attached.urls import InstanceUrls
 from query.backend import TransactionStatus
 from query.catalog.definitions import Instance
 from query.errors import SqlError
-from query.pgwire import replies
+from query.pgwire import replies, requests
 from query.pgwire.framing import FatalError
 from query.pgwire.protocol import ServerProtocol
 from query.pgwire.server import RelayedSession
@@ -32,6 +35,7 @@ GONE_S = 10.0
 """A statement whose client has left is cancelled after this long."""
 
 LAST_CANCEL_S = 1.0
+LOGIN_AGAIN_S = 0.2
 QUEUE_S = 30.0
 """The longest wait for a thread to log in with."""
 
@@ -57,6 +61,7 @@ class Relay(RelayedSession):
         instance: Instance,
         options: Mapping[str, str],
         urls: InstanceUrls,
+        managed: ManagedServer,
         logins: trio.CapacityLimiter,
         cancels: trio.CapacityLimiter,
         on_close: Callable[[Relay], None],
@@ -66,6 +71,8 @@ class Relay(RelayedSession):
         self.instance = instance
         self._settings = {"client_encoding": "UTF8", **options}
         self._urls, self._logins, self._cancels, self._on_close = urls, logins, cancels, on_close
+        self._managed = managed
+        self._route: Route | None = None
         self._client: InstanceClient | None = None
         self._boundaries = Boundaries()
         self._scope = trio.CancelScope()
@@ -74,6 +81,8 @@ class Relay(RelayedSession):
         self._is_busy = self._is_sending = self._is_cancelling = self._has_server_left = False
 
     async def connect(self) -> int:
+        if self.instance.role == MANAGED:
+            return await self._connect_managed()
 
         def log_in() -> InstanceClient:
             return InstanceClient(parse_url(self._urls.get(self.instance)), self._settings)
@@ -90,6 +99,26 @@ class Relay(RelayedSession):
         if self._client is None:
             raise FatalError("08001", what, detail=f"Earlier logins to it did not finish within {QUEUE_S:g} s.")
         return self._client.protocol.process
+
+    async def _connect_managed(self) -> int:
+        """Log in to the primary. If that stops meanwhile, wait for the next one."""
+
+        def log_in(connection: socket.socket) -> InstanceClient:
+            return InstanceClient(parse_url(self._urls.get(self.instance)), self._settings, connection=connection)
+
+        deadline = trio.current_time() + WAIT_S
+        while True:
+            try:
+                route = self._route = await self._managed.connect(self.instance.database)
+                self._client = await _in_thread(partial(log_in, route.socket), self._logins)
+                return self._client.protocol.process
+            except SqlError as error:
+                if self._route is not None:
+                    self._managed.release(self._route)
+                    self._route = None
+                if not error.sqlstate.startswith(("08", "57")) or trio.current_time() >= deadline:
+                    raise FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint) from None
+            await trio.sleep(LOGIN_AGAIN_S)
 
     async def run(self, protocol: ServerProtocol, line: ClientTransport, key: bytes) -> None:
         client = self._client
@@ -123,9 +152,20 @@ class Relay(RelayedSession):
         try:
             # The protocol has no answer to a cancel request, so a failure cannot be reported.
             with trio.move_on_after(timeout_s), suppress(SqlError):
-                await _in_thread(lambda: client.cancel(timeout_s), self._cancels)
+                if self._route is None:
+                    await _in_thread(lambda: client.cancel(timeout_s), self._cancels)
+                else:
+                    await self._cancel_managed(requests.cancel(client.protocol.process, client.protocol.key))
         finally:
             self._is_cancelling = False
+
+    async def _cancel_managed(self, request: bytes) -> None:
+        route = await self._managed.connect(self.instance.database)
+        try:
+            if await _send(route.socket, request):
+                await _receive(route.socket)  # the server closes the connection once it has acted
+        finally:
+            self._managed.release(route)
 
     async def close(self) -> None:
         """Cancel the statement that may still run, and close the connection to the server."""
@@ -134,7 +174,9 @@ class Relay(RelayedSession):
                 with trio.CancelScope(shield=True):
                     await self.cancel(LAST_CANCEL_S)
         finally:
-            if self._client is not None:
+            if self._route is not None:
+                self._managed.release(self._route)
+            elif self._client is not None:
                 self._client.socket.close()
             self._on_close(self)
 
@@ -160,9 +202,11 @@ class Relay(RelayedSession):
     async def _to_client(
         self, server: socket.socket, line: ClientTransport, chunk: bytes, executed: memoryview
     ) -> None:
-        boundaries = self._boundaries
+        boundaries, watch = self._boundaries, self._route and self._route.watch
         try:
             while chunk := chunk or await _receive(server):
+                if watch and not watch.is_clear(self.instance.database):
+                    await watch.catch_up(self._managed.barrier)
                 block, chunk = boundaries.feed(chunk), b""
                 executed[0] += boundaries.completed
                 self._is_busy, self._is_sending = not boundaries.is_ready, True

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 import trio
 
-from query.attached.instances import BACKEND, Instance
+from query.attached.instances import HOLDER, Instance
+from query.attached.managed import ManagedServer
 from query.attached.relay import Relay
 from query.attached.urls import InstanceUrls
 from query.catalog.definitions import INSTANCE_SECRET
@@ -22,6 +23,7 @@ class Relays:
 
     def __init__(self, urls: InstanceUrls) -> None:
         self._urls = urls
+        self._managed = ManagedServer(urls.postgres_socket)
         self._roles: dict[Relay, int] = {}
         self._logins: dict[str, trio.CapacityLimiter] = {}
         self._cancels = trio.CapacityLimiter(THREADS_MAX)
@@ -32,11 +34,11 @@ class Relays:
 
     def begin(self, instance: Instance, role: int, options: Mapping[str, str]) -> Relay:
         """Register a session for a role that has the CONNECT privilege. The caller must close it."""
-        if instance.role != BACKEND:
+        if instance.role == HOLDER:
             what = f'database "{instance.name}" is not currently accepting connections'
             raise SqlError("55000", what, detail="It is attached as a holder of shards.")
         logins = self._logins.setdefault(instance.secret, trio.CapacityLimiter(THREADS_MAX))
-        relay = Relay(instance, options, self._urls, logins, self._cancels, self._roles.__delitem__)
+        relay = Relay(instance, options, self._urls, self._managed, logins, self._cancels, self._roles.__delitem__)
         self._roles[relay] = role
         return relay
 

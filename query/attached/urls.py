@@ -18,6 +18,8 @@ class InstanceUrls:
     def __init__(self) -> None:
         self._urls: dict[str, str] = {}
         self._changed = threading.Condition()
+        self.postgres_socket = ""
+        """The daemon's socket for connections to the managed server, whose URLs have no address."""
         self.on_removed: Callable[[str], None] = lambda secret: None
 
     def put(self, secret: str, url: str) -> None:

@@ -45,6 +45,7 @@ class Begin:
     node: str = ""  # its id, as a holder of shards
     shards: str = ""  # the folder for its shards
     shards_key: bytes = b""
+    postgres_socket: str = ""  # see `query.attached.managed`
 
 
 @CHANNEL.message("propose")

@@ -107,6 +107,7 @@ class Launch:
     user: str = ""  # the name from which its uid derives, if that is not `replica_id`
     lock: Path | None = None  # a file that the run keeps locked; it does not start if another run has the lock
     file_bytes_max: int = 0  # the size of one file, if it may exceed `limits.disk_bytes`
+    needs_sysv_shm: bool = False  # allow System V shared memory even if it shares the machine's IPC namespace
 
     @property
     def user_name(self) -> str:

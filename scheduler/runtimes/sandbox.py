@@ -192,7 +192,7 @@ class Sandbox:
                     "read": [*LANDLOCK_READABLE, *etc_files.shared_paths(), *self._readable(launch)],
                     "write": [*LANDLOCK_WRITABLE, *private, *_writable(launch)],
                 }
-                inner |= {"seccomp": "no-unix", "no_sysv_shm": not self.own_mounts}
+                inner |= {"seccomp": "no-unix", "no_sysv_shm": not (self.own_mounts or launch.needs_sysv_shm)}
                 inner["env_defaults"] = LANDLOCK_ENVIRONMENT
             case SandboxLevel.UID:
                 inner["scoped"] = self.scoped

@@ -16,6 +16,8 @@ FUNCTION_LINES_MAX = 60
 
 MACHINES = (
     "gossip/*.py",
+    "scheduler/postgres/*.py",
+    "consensus/ledger/ledger_postgres.py",
     "daemon/backup/schedule/timing.py",
     "daemon/files/cdn/purge_queue.py",
     "daemon/cluster/bootstrap.py",

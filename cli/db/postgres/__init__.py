@@ -1,0 +1,1 @@
+"""`freecloud db postgres`: the managed PostgreSQL server."""

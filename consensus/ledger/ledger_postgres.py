@@ -1,0 +1,276 @@
+"""The cluster state for the managed PostgreSQL server: its chain of members, its settings and its databases.
+
+This module enforces the rule that makes failover safe: the standby is promoted only while `in_sync` is set, and every
+change of the primary or the standby clears that flag until the primary has confirmed the new epoch.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+
+from consensus.ledger.ledger_entries import Refused, Result
+from consensus.ledger.ledger_facts import Context, Facts, conflict, done, missing, refused, usage
+from consensus.ledger.ledger_packages import LockedFile, PackageLock, is_valid
+from consensus.ledger.postgres_records import (
+    LEVEL,
+    PART,
+    POSTGRES,
+    ChangeChain,
+    Configure,
+    ConfirmEpoch,
+    CreateServer,
+    Database,
+    Deleted,
+    DiscardCopies,
+    DropDatabase,
+    ForceRecovery,
+    Keep,
+    Member,
+    Origin,
+    PostgresSnapshot,
+    PutDatabase,
+    RemoveServer,
+    Retired,
+    Server,
+    Step,
+)
+from mesh.errors import DamagedError, ProtocolError
+from mesh.names import NodeId
+
+CHAIN_MAX = 3
+DATABASES_MAX = 200
+RETIRED_MAX, SETTINGS_MAX, EXTENSIONS_MAX, REASON_CHARACTERS_MAX = 256, 64, 64, 300
+
+ID, NAME = r"[0-9a-f]{16}", r"[a-z0-9][a-z0-9_-]{0,39}"
+"""Ids and names become parts of paths, SQL and configuration files."""
+
+WHAT = "cannot change the PostgreSQL server"
+
+
+class PostgresState:
+    """The sub-state-machine for the managed server; see `consensus.fsm.parts.Part`."""
+
+    name = PART
+
+    def __init__(self, facts: Callable[[], Facts]) -> None:
+        self._facts = facts
+        self.server: Server | None = None
+        self._databases: dict[str, Database] = {}
+        self.databases: Mapping[str, Database] = MappingProxyType(self._databases)
+        self.retired: tuple[Retired, ...] = ()
+        self.dead_archives: tuple[str, ...] = ()
+        """The ids of removed servers, until their archives are deleted."""
+
+    def database_of(self, app: str) -> Database | None:
+        return next((each for each in self._databases.values() if each.app == app), None) if app else None
+
+    def forget(self, node: NodeId) -> None:
+        """Forget the retired copies of a node that was removed. The planner removes its member."""
+        self.retired = tuple(each for each in self.retired if each.node != node)
+
+    def run(self, payload: bytes, context: Context) -> Result:
+        if self._facts().founded.feature_level < LEVEL:
+            return refused("upgrade-needed", "this mesh cannot run PostgreSQL yet", hint="upgrade all trusted nodes")
+        try:
+            change: object = POSTGRES.decode(payload)
+        except ProtocolError as error:
+            return refused("unreadable", "this entry about PostgreSQL cannot be read", str(error))
+        match change:
+            case CreateServer():
+                return self._create(change, context)
+            case DiscardCopies() | Deleted():
+                return self._tidy(change, context)
+            case DropDatabase():
+                return done() if self._databases.pop(change.name, None) else missing(f"no database {change.name}")
+        server = self.server
+        if server is None or getattr(change, "server", server.id) != server.id:
+            return conflict(WHAT, "it was removed meanwhile")
+        if getattr(change, "revision", server.revision) != server.revision:
+            return conflict(WHAT, "its members changed meanwhile")
+        match change:
+            case ConfirmEpoch():
+                return self._confirm(server, change, context)
+            case ChangeChain():
+                return self._change(server, change, context)
+            case ForceRecovery():
+                return self._recover(server, change, context)
+            case Configure():
+                return self._configure(server, change)
+            case RemoveServer():
+                return self._remove(server, context)
+            case PutDatabase():
+                return self._put_database(change.database, context)
+        return refused("unreadable", "this entry about PostgreSQL cannot be read")
+
+    def _create(self, change: CreateServer, context: Context) -> Result:
+        if self.server is not None:
+            return conflict("cannot create the PostgreSQL server", "it exists already")
+        if not re.fullmatch(ID, change.id) or not _are_valid(change.platform, change.files):
+            return usage("invalid PostgreSQL server")
+        if refusal := self._refuse_new(change.primary):
+            return refusal
+        chain, now_ms = (replace(change.primary, index=context.index),), context.time_ms
+        self.server = Server(change.id, change.platform, change.files, chain, created_ms=now_ms, changed_ms=now_ms)
+        return done()
+
+    def _confirm(self, server: Server, change: ConfirmEpoch, context: Context) -> Result:
+        if (server.primary.id, server.primary.node, server.epoch) != (change.member, context.proposer, change.epoch):
+            return conflict(WHAT, "its epoch changed meanwhile")
+        if server.standby is None and not server.is_alone:
+            return conflict(WHAT, "it has no standby")
+        if not server.in_sync:
+            self.server = replace(server, in_sync=True, origin=Origin.EXISTING, revision=server.revision + 1)
+            self._keep(Keep.UNTIL_IN_SYNC, Keep.NO)
+        return done()
+
+    def _change(self, server: Server, change: ChangeChain, context: Context) -> Result:
+        step, member, chain = change.step, change.member, server.chain
+        if step in (Step.COPY, Step.RELOCATE):
+            if refusal := self._refuse_new(member):
+                return refusal
+            member = replace(member, index=context.index)
+        has_data = server.origin is Origin.EXISTING
+        match step:
+            case Step.PROMOTE if member == server.standby and server.in_sync:
+                after = replace(server, chain=chain[1:])
+            case Step.SWAP if member == server.spare:
+                after = replace(server, chain=(chain[0], chain[2], chain[1]))
+            case Step.REMOVE if member == server.joiner:
+                after = replace(server, joiner=None)
+            case Step.REMOVE if member in chain[1:]:
+                after = replace(server, chain=tuple(each for each in chain if each != member))
+            case Step.COPY if has_data and len(chain) < CHAIN_MAX and server.joiner is None:
+                if server.member_on(member.node):
+                    return conflict(WHAT, "that node has a member already")
+                after = replace(server, joiner=member)
+            case Step.ADMIT if member == server.joiner:
+                after = replace(server, chain=(*chain, member), joiner=None, is_alone=False)
+            case Step.RUN_ALONE if chain == (member,):
+                after = replace(server, is_alone=True)
+            case Step.RELOCATE if not has_data:
+                after = replace(server, chain=(member,))
+            case _:
+                return conflict(WHAT, f"the step {step.value} is not safe in its current state")
+        if (after.chain[:2], after.is_alone) != (chain[:2], server.is_alone):
+            after = _in_next_epoch(after, change.reason, context)
+        is_needed = has_data and not after.in_sync
+        for gone in (each for each in server.members if each not in after.members):
+            self._retire([gone], Keep.UNTIL_IN_SYNC if is_needed and gone in chain else Keep.NO, context)
+        self.server = replace(after, revision=server.revision + 1)
+        return done()
+
+    def _recover(self, server: Server, change: ForceRecovery, context: Context) -> Result:
+        member = replace(change.member, index=context.index)
+        if change.origin is Origin.EXISTING:
+            kept = (each for each in self.retired if each.keep is not Keep.NO)
+            copies = {(each.id, each.node) for each in server.chain} | {(each.id, each.node) for each in kept}
+            if (member.id, member.node) not in copies or self._facts().active(member.node) is None:
+                return missing("that copy of the PostgreSQL server does not exist")
+            if server.origin is not Origin.EXISTING and member.id == server.primary.id:
+                return conflict(WHAT, "that member has no data yet")
+        elif refusal := self._refuse_new(member):
+            return refusal
+        self.retired = tuple(each for each in self.retired if each.id != member.id)
+        self._keep(Keep.UNTIL_IN_SYNC, Keep.ALWAYS)
+        self._retire((each for each in server.chain if each.id != member.id), Keep.ALWAYS, context)
+        self._retire(server.members[len(server.chain) :], Keep.NO, context)
+        after = replace(server, chain=(member,), joiner=None, is_alone=True, origin=change.origin)
+        generation = server.generation + (member.id != server.primary.id)
+        after = replace(after, generation=generation, revision=server.revision + 1)
+        self.server = _in_next_epoch(after, "a user forced a recovery", context)
+        return done()
+
+    def _configure(self, server: Server, change: Configure) -> Result:
+        settings = {name: value for name, value in server.settings if name not in change.reset} | dict(change.settings)
+        peaks = dict(server.peaks)
+        peaks |= {name: max(value, peaks.get(name, value)) for name, value in settings.items()}
+        if len(peaks) > SETTINGS_MAX or not all(re.fullmatch(NAME, name) for name in settings):
+            return usage("invalid settings for the PostgreSQL server")
+        if not _are_valid(server.platform, change.files or server.files):
+            return usage("invalid packages for the PostgreSQL server")
+        after = replace(server, files=change.files or server.files)
+        if after.version.partition(".")[0] != server.version.partition(".")[0]:
+            return usage(f"cannot upgrade PostgreSQL {server.version} to {after.version}", "the major version differs")
+        self.server = replace(after, settings=tuple(sorted(settings.items())), peaks=tuple(sorted(peaks.items())))
+        return done()
+
+    def _remove(self, server: Server, context: Context) -> Result:
+        if self._databases:
+            return conflict("cannot remove the PostgreSQL server", f"it has the database {min(self._databases)}")
+        self.retired = tuple(replace(each, keep=Keep.NO) for each in self.retired)
+        self._retire(server.members, Keep.NO, context)
+        self.server, self.dead_archives = None, (*self.dead_archives, server.id)[-RETIRED_MAX:]
+        return done()
+
+    def _tidy(self, change: DiscardCopies | Deleted, context: Context) -> Result:
+        if isinstance(change, DiscardCopies):
+            self.retired = tuple(
+                replace(each, keep=Keep.NO) if each.id in change.ids and each.keep is Keep.ALWAYS else each
+                for each in self.retired
+            )
+        else:
+            mine = {(copy, context.proposer) for copy in change.copies}
+            self.retired = tuple(each for each in self.retired if (each.id, each.node) not in mine)
+            self.dead_archives = tuple(each for each in self.dead_archives if each not in change.archives)
+        return done()
+
+    def _put_database(self, database: Database, context: Context) -> Result:
+        known, names = self._databases.get(database.name), (database.name, database.app or "a", *database.extensions)
+        if len(database.extensions) > EXTENSIONS_MAX or not all(re.fullmatch(NAME, name) for name in names):
+            return usage("invalid PostgreSQL database")
+        if known is None and len(self._databases) >= DATABASES_MAX:
+            hint = "remove one with `freecloud db postgres drop`"
+            return refused("limit.postgres", f"the PostgreSQL server has {DATABASES_MAX} databases", hint=hint)
+        if (other := self.database_of(database.app)) is not None and other.name != database.name:
+            return conflict(f"cannot give the database {database.name} to {database.app}", f"it has {other.name}")
+        self._databases[database.name] = replace(database, created_ms=known.created_ms if known else context.time_ms)
+        return done()
+
+    def _refuse_new(self, member: Member) -> Refused | None:
+        node = self._facts().active(member.node)
+        used = {each.id for each in self.retired} | {each.id for each in (self.server.members if self.server else ())}
+        if not re.fullmatch(ID, member.id) or member.id in used:
+            return usage("invalid member of the PostgreSQL server")
+        return None if node is not None and node.trusted else conflict(WHAT, "that node is not a trusted member")
+
+    def _retire(self, members: Iterable[Member], keep: Keep, context: Context) -> None:
+        """Record former members. Nothing deletes a directory that the limit pushes out of the list."""
+        new = (Retired(each.id, each.node, keep, context.time_ms) for each in members)
+        self.retired = (*self.retired, *(each for each in new if self._facts().active(each.node)))[-RETIRED_MAX:]
+
+    def _keep(self, old: Keep, new: Keep) -> None:
+        self.retired = tuple(replace(each, keep=new) if each.keep is old else each for each in self.retired)
+
+    def snapshot(self, at: int) -> bytes:
+        databases = tuple(self._databases[name] for name in sorted(self._databases))
+        state = PostgresSnapshot(self.server, databases, self.retired, self.dead_archives)
+        return b"" if state == PostgresSnapshot() else POSTGRES.encode(state)
+
+    def check(self, payload: bytes) -> None:
+        _read(payload)
+
+    def restore(self, payload: bytes) -> None:
+        state = _read(payload)
+        self._databases.clear()
+        self._databases.update({each.name: each for each in state.databases})
+        self.server, self.retired, self.dead_archives = state.server, state.retired, state.dead_archives
+
+
+def _in_next_epoch(server: Server, reason: str, context: Context) -> Server:
+    reason = reason[:REASON_CHARACTERS_MAX]
+    return replace(server, epoch=server.epoch + 1, in_sync=False, changed_ms=context.time_ms, reason=reason)
+
+
+def _are_valid(platform: str, files: tuple[LockedFile, ...]) -> bool:
+    lock = PackageLock(f"{'0' * 32} {platform}", files)
+    return is_valid(lock) and any(file.parts[0] == "postgresql" for file in files)
+
+
+def _read(payload: bytes) -> PostgresSnapshot:
+    try:
+        return POSTGRES.decode(payload, PostgresSnapshot) if payload else PostgresSnapshot()
+    except ProtocolError as error:
+        raise DamagedError("invalid snapshot of the PostgreSQL server", why=str(error)) from error

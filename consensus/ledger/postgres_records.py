@@ -1,0 +1,246 @@
+"""The records and Raft entries for the managed PostgreSQL server; `ledger_postgres` applies the entries."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from consensus.ledger.ledger_entries import ForPart
+from consensus.ledger.ledger_packages import LockedFile
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from mesh.versioned import Codec, Limits
+
+PART = "postgres"
+
+LEVEL = 25
+"""The first feature level with a managed server."""
+
+SECRET = "postgres:"
+"""With a server's id, the name of the secret that holds its superuser's password."""
+
+POSTGRES = Codec(Limits(total_bytes_max=1 << 22, items_max=4096))
+
+Settings = tuple[tuple[str, int], ...]
+
+
+class Origin(Enum):
+    """Where the primary gets its data directory."""
+
+    EXISTING = "existing"  # it has one; a missing directory is an error
+    EMPTY = "empty"  # from initdb
+    ARCHIVE = "archive"  # from the latest base backup and the archived WAL
+
+
+class Keep(Enum):
+    """The condition for keeping the data directory of a former member."""
+
+    NO = "no"
+    UNTIL_IN_SYNC = "until-in-sync"
+    ALWAYS = "always"  # it may hold commits that a forced recovery gave up, so only a user deletes it
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """One copy of the server's data, and the PostgreSQL process that runs on it."""
+
+    id: str  # random; a new copy always gets a new id
+    node: NodeId
+    index: int = 0  # of the entry that added it
+
+
+@dataclass(frozen=True, slots=True)
+class Retired:
+    """The data directory of a former member, until its node has deleted it."""
+
+    id: str
+    node: NodeId
+    keep: Keep
+    since_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """The mesh's managed PostgreSQL server."""
+
+    id: str
+    platform: str  # conda's name for the architecture of all members
+    files: tuple[LockedFile, ...]  # its packages
+    chain: tuple[Member, ...]  # the primary, the synchronous standby and the spare; each streams from the one before
+    joiner: Member | None = None  # is being copied from the last member of the chain
+    epoch: int = 1  # raised by every change of the first two places or of `is_alone`
+    revision: int = 1  # raised by every change of the members or of `in_sync`
+    in_sync: bool = False  # the primary has confirmed this epoch, so the standby has every acknowledged commit
+    is_alone: bool = True  # commits wait for no standby; otherwise they wait even if the chain has none
+    origin: Origin = Origin.EMPTY
+    generation: int = 1  # raised by a forced recovery, after which timeline numbers may repeat
+    settings: Settings = ()
+    peaks: Settings = ()  # the highest value that each setting has had
+    created_ms: int = 0
+    changed_ms: int = 0  # when the epoch was last raised
+    reason: str = ""  # why
+
+    @property
+    def primary(self) -> Member:
+        return self.chain[0]
+
+    @property
+    def standby(self) -> Member | None:
+        return self.chain[1] if len(self.chain) > 1 else None
+
+    @property
+    def spare(self) -> Member | None:
+        return self.chain[2] if len(self.chain) > 2 else None
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The chain, followed by the joiner."""
+        return self.chain if self.joiner is None else (*self.chain, self.joiner)
+
+    @property
+    def version(self) -> str:
+        return next(file.parts[1] for file in self.files if file.parts[0] == "postgresql")
+
+    @property
+    def secret(self) -> str:
+        return SECRET + self.id
+
+    def member_on(self, node: NodeId) -> Member | None:
+        return next((member for member in self.members if member.node == node), None)
+
+
+@dataclass(frozen=True, slots=True)
+class Database:
+    """A database on the managed server. It has the same name there and in the mesh."""
+
+    name: str
+    app: str = ""  # the app whose DATABASE_URL names it, whatever its release says; it outlives the app
+    extensions: tuple[str, ...] = ()
+    created_ms: int = 0
+
+
+@POSTGRES.message("postgres.create")
+@dataclass(frozen=True, slots=True)
+class CreateServer:
+    id: str
+    platform: str
+    files: tuple[LockedFile, ...]
+    primary: Member
+
+
+@POSTGRES.message("postgres.confirm")
+@dataclass(frozen=True, slots=True)
+class ConfirmEpoch:
+    """Says that the primary commits only with this epoch's standby, and that this standby has all earlier commits."""
+
+    member: str
+    epoch: int
+
+
+class Step(Enum):
+    """The changes of the chain that lose no acknowledged commit."""
+
+    PROMOTE = "promote"  # the primary leaves, and the standby takes its place
+    SWAP = "swap"  # the standby and the spare change places
+    REMOVE = "remove"  # a member other than the primary leaves
+    COPY = "copy"  # a new member becomes the joiner
+    ADMIT = "admit"  # the joiner is added to the end of the chain
+    RUN_ALONE = "run-alone"  # a primary without a standby stops waiting for one
+    RELOCATE = "relocate"  # a new member replaces a primary that has not created its data directory
+
+
+@POSTGRES.message("postgres.change")
+@dataclass(frozen=True, slots=True)
+class ChangeChain:
+    server: str
+    revision: int  # that the proposer saw
+    step: Step
+    member: Member  # the one that is promoted, becomes the standby, is removed, is added or runs alone
+    reason: str
+
+
+@POSTGRES.message("postgres.recover")
+@dataclass(frozen=True, slots=True)
+class ForceRecovery:
+    """Makes one copy the only member, although it may lack acknowledged commits. The other copies are kept."""
+
+    server: str
+    revision: int
+    member: Member  # a member of the chain or a kept copy; a new one if `origin` creates the data
+    origin: Origin = Origin.EXISTING
+
+
+@POSTGRES.message("postgres.configure")
+@dataclass(frozen=True, slots=True)
+class Configure:
+    """Changes some settings, or the packages."""
+
+    server: str
+    settings: Settings = ()
+    reset: tuple[str, ...] = ()  # the settings that return to their defaults
+    files: tuple[LockedFile, ...] = ()
+
+
+@POSTGRES.message("postgres.remove")
+@dataclass(frozen=True, slots=True)
+class RemoveServer:
+    """Deletes a server that has no databases, with its copies and its archive."""
+
+    server: str
+
+
+@POSTGRES.message("postgres.discard")
+@dataclass(frozen=True, slots=True)
+class DiscardCopies:
+    """Lets their nodes delete the copies that a forced recovery kept."""
+
+    ids: tuple[str, ...]
+
+
+@POSTGRES.message("postgres.deleted")
+@dataclass(frozen=True, slots=True)
+class Deleted:
+    """Reports the copies, and the archives of removed servers, that the proposer has deleted."""
+
+    copies: tuple[str, ...] = ()
+    archives: tuple[str, ...] = ()
+
+
+@POSTGRES.message("postgres.put-database")
+@dataclass(frozen=True, slots=True)
+class PutDatabase:
+    server: str
+    database: Database
+
+
+@POSTGRES.message("postgres.drop-database")
+@dataclass(frozen=True, slots=True)
+class DropDatabase:
+    name: str
+
+
+@POSTGRES.message("postgres.state")
+@dataclass(frozen=True, slots=True)
+class PostgresSnapshot:
+    server: Server | None = None
+    databases: tuple[Database, ...] = ()
+    retired: tuple[Retired, ...] = ()
+    dead_archives: tuple[str, ...] = ()
+
+
+PostgresChange = (
+    CreateServer
+    | ConfirmEpoch
+    | ChangeChain
+    | ForceRecovery
+    | Configure
+    | RemoveServer
+    | DiscardCopies
+    | Deleted
+    | PutDatabase
+    | DropDatabase
+)
+
+
+def for_postgres(change: PostgresChange) -> ForPart:
+    """Wrap a change of the managed server in an entry for the cluster state's Raft log."""
+    return ForPart(PART, POSTGRES.encode(change))

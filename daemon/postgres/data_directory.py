@@ -1,0 +1,118 @@
+"""Creates a member's data directory, with initdb or as a copy of another member, and writes its configuration."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from pathlib import Path
+
+import trio
+
+from consensus.ledger.postgres_records import Member
+from daemon.postgres.programs import Command, Programs
+from query.pgwire.scram import SALT_BYTES, make_verifier
+from scheduler.agent.closed_folders import remove_tree
+from scheduler.postgres.model import wire_name
+from scheduler.postgres.settings import HBA, SUPERUSER
+from scheduler.volumes.folders import sync_path
+from scheduler.volumes.links import give_volume
+from scheduler.volumes.tools.workers import make_passage
+
+INITDB = (
+    f"--username={SUPERUSER}",
+    "--auth=scram-sha-256",
+    "--encoding=UTF8",
+    # The nodes' C libraries may sort differently, and an upgrade may change ICU's order.
+    "--locale-provider=builtin",
+    "--builtin-locale=C.UTF-8",
+    "--locale=C",
+    "--lc-ctype=C.UTF-8",
+    "--data-checksums",
+    "--wal-segsize=8",
+    "--set=dynamic_shared_memory_type=mmap",
+    "--no-instructions",
+)
+
+
+class DataDirectory:
+    """The directories of one member. Its data directory is built under another name, so it is complete or absent."""
+
+    def __init__(self, programs: Programs, member_id: str) -> None:
+        self._programs = programs
+        self.folder = programs.root / member_id
+        self.work, self.conf = self.folder / "work", self.folder / "conf"
+        self.data, self.new = self.work / "data", self.work / "new"
+
+    def exists(self) -> bool:
+        return (self.data / "PG_VERSION").exists()
+
+    def is_standby(self) -> bool:
+        return (self.data / "standby.signal").exists()
+
+    async def initialize(self, prefix: Path, password: str) -> None:
+        """Create an empty server."""
+        await trio.to_thread.run_sync(self.begin)
+        verifier = await trio.to_thread.run_sync(make_verifier, password, secrets.token_bytes(SALT_BYTES))
+        await trio.to_thread.run_sync(self.write, "verifier", str(verifier))
+        arguments = ("initdb", f"--pgdata={self.new}", f"--pwfile={self.conf / 'verifier'}", *INITDB)
+        await self._programs.run(Command(prefix, arguments, self.work, readable=(self.conf,)))
+        await trio.to_thread.run_sync((self.conf / "verifier").unlink)
+        await trio.to_thread.run_sync(self.publish)
+
+    async def copy(self, prefix: Path, password: str, port: int, member: Member) -> None:
+        """Make a standby from the member that this loopback port leads to."""
+        await trio.to_thread.run_sync(self.begin)
+        source = f"host=127.0.0.1 port={port} user={SUPERUSER} sslmode=disable options='-c wal_sender_timeout=300s'"
+        options = (f"--slot={wire_name(member)}", "--checkpoint=fast", "--no-manifest", "--no-password")
+        arguments = ("pg_basebackup", f"--pgdata={self.new}", f"--dbname={source}", *options)
+        await self._programs.run(Command(prefix, arguments, self.work, {"PGPASSWORD": password}, local_ports=(port,)))
+        await trio.to_thread.run_sync(self._mark_standby)
+        await trio.to_thread.run_sync(self.publish)
+
+    def begin(self) -> None:
+        """Create the member's directories, and delete an unfinished data directory. Blocks."""
+        make_passage(self.folder)
+        self._programs.give(self.work)
+        remove_tree(self.new)
+
+    def publish(self) -> None:
+        """Make the new directory, whose files must be synced, the data directory. Blocks."""
+        sync_path(self.new)
+        self.new.rename(self.data)
+        for folder in (self.work, self.folder, self.folder.parent, self.folder.parent.parent):
+            sync_path(folder)
+
+    def _mark_standby(self) -> None:
+        descriptor = os.open(self.new / "standby.signal", os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        try:
+            if (owner := self._programs.owner) is not None:
+                os.fchown(descriptor, owner, owner)
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def prepare_start(self, configuration: str) -> None:
+        """Make the directory ready for a new process. No other process may run on it. Blocks."""
+        give_volume(self.work, self._programs.owner)
+        (self.data / "postmaster.pid").unlink(missing_ok=True)  # its pid means nothing in another sandbox
+        self.write("pg_hba.conf", HBA)
+        self.write("postgresql.conf", configuration)
+
+    def write(self, name: str, text: str) -> None:
+        """Replace a configuration file. An unchanged one is left alone, because the disk may be full. Blocks."""
+        path, new = self.conf / name, self.conf / f"{name}.new"
+        if path.exists() and path.read_bytes() == text.encode():
+            return
+        self.conf.mkdir(exist_ok=True)
+        self.conf.chmod(0o755)
+        new.write_text(text)
+        new.chmod(0o644)
+        new.rename(path)
+
+    def server_command(self, prefix: Path, port: int, password: str, upstream_port: int) -> Command:
+        files = (f"--config-file={self.conf / 'postgresql.conf'}", f"--hba-file={self.conf / 'pg_hba.conf'}")
+        arguments = ("postgres", "-D", str(self.data), "-p", str(port), *files)
+        environment = {"PGPASSWORD": password}  # for `primary_conninfo`
+        return Command(
+            prefix, arguments, self.work, environment, (self.conf,), port, (upstream_port,), self.folder / "lock"
+        )

@@ -1,0 +1,92 @@
+"""The leader's loop for the managed server: it polls the nodes, and proposes the planner's steps."""
+
+from __future__ import annotations
+
+import secrets
+from math import inf
+
+import trio
+
+from consensus.ledger.leadership import Term, while_leading
+from consensus.ledger.ledger_postgres import CHAIN_MAX
+from consensus.ledger.postgres_records import ChangeChain, Server, Step
+from daemon.postgres.context import PostgresContext
+from mesh.errors import FreecloudError
+from mesh.names import NodeId
+from scheduler.postgres.model import Standing, State, hosts_of
+from scheduler.postgres.planner import Planner
+
+POLL_EVERY_S, BUSY_POLL_EVERY_S = 1.0, 0.25
+OTHERS_MAX = 16
+"""The nodes without a member that are polled while one may be needed."""
+
+EVENTS = {
+    Step.PROMOTE: "promoted the PostgreSQL standby on {}",
+    Step.SWAP: "made the PostgreSQL spare on {} the standby",
+    Step.REMOVE: "removed the PostgreSQL member on {}",
+    Step.COPY: "copying the PostgreSQL server to {}",
+    Step.ADMIT: "added the PostgreSQL member on {}",
+    Step.RUN_ALONE: "PostgreSQL runs as a single copy on {}",
+    Step.RELOCATE: "creating the PostgreSQL server on {}",
+}
+
+
+async def lead(context: PostgresContext) -> None:
+    """Plan for the server whenever this node is the leader, until cancelled."""
+    core = context.core
+    await while_leading(core.ledger, core.pulse.reader(), lambda term: _Leader(context, term).run())
+
+
+async def take_step(context: PostgresContext, change: ChangeChain) -> None:
+    """Commit a change of the chain, and add its event."""
+    await context.propose(change)
+    text = EVENTS[change.step].format(context.name_of(change.member.node))
+    context.core.events.add(f"postgres.{change.step.value}", f"{text}, because {change.reason}")
+
+
+class _Leader:
+    def __init__(self, context: PostgresContext, term: Term) -> None:
+        self._context, self._term = context, term
+        self._planner = Planner(lambda: secrets.token_hex(8), context.patience)
+        self._asking: set[NodeId] = set()
+        self._unwell: set[NodeId] = set()
+
+    async def run(self) -> None:
+        context, wait, problem = self._context, self._context.core.pulse.reader(), ""
+        async with trio.open_nursery() as nursery:
+            while self._term.is_current():
+                if (server := context.server) is None:
+                    await wait(inf)
+                    continue
+                for node in self._nodes_to_poll(server) - self._asking:
+                    self._asking.add(node)
+                    nursery.start_soon(self._poll, node)
+                change = self._planner.plan(server, hosts_of(context.core.ledger.state), trio.current_time())
+                try:
+                    if change is not None:
+                        await take_step(context, change)
+                except FreecloudError as error:
+                    if problem != str(error):
+                        context.core.events.add("postgres.failed", f"cannot change the PostgreSQL server: {error}")
+                    problem = str(error)
+                await trio.sleep(BUSY_POLL_EVERY_S)
+            nursery.cancel_scope.cancel()
+
+    def _nodes_to_poll(self, server: Server) -> set[NodeId]:
+        hosts = hosts_of(self._context.core.ledger.state)
+        members = {member.node for member in server.members if hosts[member.node].standing is not Standing.GONE}
+        if len(server.chain) == CHAIN_MAX and not members & self._unwell:
+            return members
+        others = (node for node, host in hosts.items() if host.standing is Standing.STAYING and host.is_durable)
+        return members | set(sorted(set(others) - members)[:OTHERS_MAX])
+
+    async def _poll(self, node: NodeId) -> None:
+        asked_at = trio.current_time()
+        report = await self._context.report_of(node)
+        if report is not None:
+            self._planner.observe(node, report, trio.current_time())
+        (self._unwell.add if report is None or report.state is not State.RUNNING else self._unwell.discard)(node)
+        server = self._context.server
+        is_busy = server is not None and (server.joiner is not None or not server.in_sync)
+        await trio.sleep_until(asked_at + (BUSY_POLL_EVERY_S if is_busy else POLL_EVERY_S) - 0.05)
+        self._asking.discard(node)

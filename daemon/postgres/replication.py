@@ -1,0 +1,136 @@
+"""Carries WAL and base backups between neighbouring members of the chain.
+
+A standby always connects to one loopback port of its daemon, which opens a tunnel to the member before it. A tunnel
+belongs to one epoch, and both nodes close it when the epoch changes.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+
+import trio
+
+from daemon.base.clock import deadline_in
+from daemon.postgres.context import PostgresContext
+from daemon.postgres.service import REPLICATION_TUNNEL
+from daemon.postgres.sessions import connect_port
+from mesh.dataclass import dataclass
+from mesh.errors import FreecloudError, UnavailableError
+from mesh.http.streams import SocketByteStream
+from mesh.loop.accepting import accept_all
+from mesh.names import NodeId
+from mesh.rpc.tunnel import Tunnel
+from scheduler.postgres.model import MESSAGES, duty_of
+from scheduler.services.streams import splice
+
+CONNECTIONS_MAX = 8
+OPEN_S, TRY_S, TRY_AGAIN_S = 8.0, 3.0, 0.1
+
+
+@MESSAGES.message("postgres.replicate")
+@dataclass(frozen=True, slots=True)
+class Replicate:
+    """The header of a replication tunnel."""
+
+    epoch: int
+    member: str  # that receives the WAL
+
+
+class Replication:
+    """The replication connections of one member, in both directions."""
+
+    def __init__(self, context: PostgresContext, member_id: str) -> None:
+        self._context, self._id = context, member_id
+        self._open: dict[trio.CancelScope, int] = {}  # each with its epoch
+        self._closed = trio.Event()
+        self.port = 0
+        self.problem = ""
+        """Why the last tunnel to the member before this one could not be opened."""
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Listen on `port`, and close the tunnels of earlier epochs, until cancelled."""
+
+        def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
+            if len(self._open) < CONNECTIONS_MAX:
+                nursery.start_soon(self._carry, SocketByteStream.over(stream))
+            else:
+                stream.socket.close()
+
+        wait = self._context.core.pulse.reader()
+        with trio.socket.from_stdlib_socket(socket.create_server(("127.0.0.1", 0))) as listening:
+            self.port = listening.getsockname()[1]
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(accept_all, [trio.SocketListener(listening)], admit)
+                task_status.started()
+                while True:
+                    await wait(inf)
+                    if (server := self._context.server) is not None:
+                        await self.close_before(server.epoch)
+
+    async def close_before(self, epoch: int) -> None:
+        """Close the connections of earlier epochs, and return when no more bytes can pass through them."""
+        while old := [scope for scope, its_epoch in self._open.items() if its_epoch < epoch]:
+            for scope in old:
+                scope.cancel()
+            await self._closed.wait()
+
+    async def serve(self, node: NodeId, header: bytes, tunnel: Tunnel, admit: Callable[[int], Awaitable[int]]) -> None:
+        """Join the next member's tunnel to this member.
+
+        Args:
+            admit: Prepares the server for that member in an epoch, and returns its port.
+        """
+        wanted, server = MESSAGES.decode(header, Replicate), self._context.server
+        duty = None if server is None else duty_of(server, self._id)
+        downstream = None if duty is None or duty.epoch != wanted.epoch else duty.downstream
+        if downstream is None or (downstream.id, downstream.node) != (wanted.member, node):
+            raise UnavailableError("the members do not agree on the chain yet")
+        with self._in_epoch(wanted.epoch):
+            stream = SocketByteStream.over(await connect_port(await admit(wanted.epoch)))
+            try:
+                await splice(tunnel, stream)
+            finally:
+                await stream.aclose()
+
+    async def _carry(self, stream: SocketByteStream) -> None:
+        server = self._context.server
+        duty = None if server is None else duty_of(server, self._id)
+        try:
+            if duty is not None and duty.upstream is not None:
+                with self._in_epoch(duty.epoch):
+                    if (tunnel := await self._open_tunnel(duty.upstream.node, duty.epoch)) is not None:
+                        try:
+                            await splice(stream, tunnel)
+                        finally:
+                            await tunnel.aclose()
+        finally:
+            await stream.aclose()
+
+    async def _open_tunnel(self, node: NodeId, epoch: int) -> Tunnel | None:
+        """Keep trying for a while, so that PostgreSQL does not log each attempt."""
+        peers, header = self._context.core.peers, MESSAGES.encode(Replicate(epoch, self._id))
+        with trio.move_on_after(OPEN_S):
+            while True:
+                try:
+                    tunnel = await peers.open_tunnel(node, REPLICATION_TUNNEL, header, deadline=deadline_in(TRY_S))
+                except FreecloudError as error:
+                    self.problem = f"cannot replicate from {self._context.name_of(node)}: {error.what}"
+                    await trio.sleep(TRY_AGAIN_S)
+                else:
+                    self.problem = ""
+                    return tunnel
+        return None
+
+    @contextmanager
+    def _in_epoch(self, epoch: int) -> Iterator[None]:
+        with trio.CancelScope() as scope:
+            self._open[scope] = epoch
+            try:
+                yield
+            finally:
+                del self._open[scope]
+                self._closed.set()
+                self._closed = trio.Event()

@@ -1,0 +1,245 @@
+"""Connects clients on any node to the primary, and ends their connections when another member becomes the primary.
+
+The SQL process asks through a unix socket; `query.attached.managed` describes the requests. On the primary's node it
+gets a direct connection, and checks the answers itself. For every other connection, the primary's daemon checks them.
+"""
+
+from __future__ import annotations
+
+import socket
+from array import array
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from math import inf
+
+import trio
+
+from consensus.ledger.postgres_records import Member
+from daemon.base.clock import deadline_in
+from daemon.postgres.context import STATUS_HINT, PostgresContext
+from daemon.postgres.running_member import RunningMember
+from daemon.postgres.service import SESSION_TUNNEL
+from daemon.postgres.sessions import Session, connect_port, superuser_session
+from mesh.dataclass import dataclass
+from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
+from mesh.http.streams import SocketByteStream
+from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
+from mesh.names import NodeId
+from mesh.rpc.tunnel import Tunnel
+from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, WAIT_S
+from scheduler.postgres.model import MESSAGES
+from scheduler.services.streams import splice
+from scheduler.volumes.tools.workers import background
+
+TRY_S, TRY_AGAIN_S = 3.0, 0.1
+REQUEST_S = 5.0
+BACKLOG = 1024
+
+TUNNELS_MAX = 500
+"""The sessions that one node may have on another node's primary. A link has 1,280 streams for all uses."""
+
+UNAVAILABLE = "postgres.unavailable"
+
+
+@MESSAGES.message("postgres.open-session")
+@dataclass(frozen=True, slots=True)
+class OpenSession:
+    """The header of a session's tunnel."""
+
+    member: str
+    database: str  # that the client will log in to
+
+
+class _CheckedStream(SocketByteStream):
+    """A connection to the local primary, which delays the answers that may reveal an unreplicated commit."""
+
+    __slots__ = ("_database", "_running")
+
+    def __init__(self, stream: trio.SocketStream, running: RunningMember, database: str) -> None:
+        super().__init__(socket.socket(fileno=stream.socket.detach()))
+        self._running, self._database = running, database
+
+    async def receive_some(self, max_bytes: int, /) -> bytes:
+        piece, watch = await super().receive_some(max_bytes), self._running.postmaster.watch
+        if piece and not watch.is_clear(self._database):
+            try:
+                await watch.catch_up(self._running.barriers.wait)
+            except FreecloudError as error:
+                raise trio.BrokenResourceError(error.what) from error
+        return piece
+
+
+class Router:
+    """This node's way to the primary.
+
+    Args:
+        running: Returns the process of this node's member if that has the given id.
+    """
+
+    def __init__(self, context: PostgresContext, running: Callable[[str], RunningMember | None]) -> None:
+        self._context, self._running = context, running
+        self._bound: dict[trio.CancelScope, str] = {}  # the work that ends with each primary, by member id
+        self._tunnels: Counter[NodeId] = Counter()
+
+    async def run(self) -> None:
+        """Serve the SQL process, and end the connections to former primaries, until cancelled."""
+        wait = self._context.core.pulse.reader()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._accept, nursery)
+            while True:
+                await wait(inf)
+                server = self._context.server
+                for scope, member_id in self._bound.items():
+                    if server is None or server.primary.id != member_id:
+                        scope.cancel()
+
+    @asynccontextmanager
+    async def session(self, database: str = "postgres") -> AsyncIterator[Session]:
+        """Log in to the primary as the superuser.
+
+        Raises:
+            UnavailableError: No primary admitted the connection in time, or another member became the primary.
+        """
+        primary, tunnel = await self._open(database, direct=False)
+        assert not isinstance(tunnel, RunningMember), "only a direct connection gives the process"
+        with self._while_primary(primary), self._counted(primary.node):
+            async with superuser_session(tunnel, self._context.password(), database) as session:
+                yield session
+                return
+        raise UnavailableError("the PostgreSQL primary changed", hint="try again", code=UNAVAILABLE)
+
+    def local_primary(self) -> RunningMember:
+        """Return the primary's process if it runs on this node and admits clients; otherwise raise UnavailableError."""
+        server = self._context.require_server()
+        if (running := self._running(server.primary.id)) is not None and running.is_serving:
+            return running
+        report = None if running is None else running.report()
+        why = "is waiting for a standby" if report is not None and report.is_primary else "is starting"
+        raise UnavailableError(f"the primary on {self._context.name_of(server.primary.node)} {why}", code=UNAVAILABLE)
+
+    async def serve_tunnel(self, header: bytes, tunnel: Tunnel) -> None:
+        wanted, running = MESSAGES.decode(header, OpenSession), self.local_primary()
+        if running is not self._running(wanted.member):
+            raise UnavailableError("the primary has just changed", code=UNAVAILABLE)
+        stream = _CheckedStream(await connect_port(running.postmaster.port), running, wanted.database)
+        try:
+            await splice(tunnel, stream)
+        finally:
+            await stream.aclose()
+
+    async def _open(self, database: str, *, direct: bool) -> tuple[Member, Tunnel | RunningMember]:
+        """Wait for a primary that admits clients. Return a tunnel to it, or with `direct` its local process."""
+        context, why = self._context, "the primary does not answer"
+        with trio.move_on_after(WAIT_S):
+            while True:
+                primary = context.require_server().primary
+                if self._tunnels[primary.node] >= TUNNELS_MAX:
+                    what = f"this node has {TUNNELS_MAX} connections to the PostgreSQL primary"
+                    raise ExhaustedError(what, code="limit.postgres-connections")
+                try:
+                    if direct and primary.node == context.me:
+                        return primary, self.local_primary()
+                    header, deadline = MESSAGES.encode(OpenSession(primary.id, database)), deadline_in(TRY_S)
+                    with self._while_primary(primary):
+                        peers = context.core.peers
+                        return primary, await peers.open_tunnel(primary.node, SESSION_TUNNEL, header, deadline=deadline)
+                except FreecloudError as error:
+                    is_own = error.stable_code == UNAVAILABLE
+                    why = error.what if is_own else f"the primary on {context.name_of(primary.node)} does not answer"
+                    await trio.sleep(TRY_AGAIN_S)
+        what = "the PostgreSQL server is not accepting connections"
+        raise UnavailableError(what, why=why, hint=STATUS_HINT, code=UNAVAILABLE)
+
+    @contextmanager
+    def _while_primary(self, primary: Member) -> Iterator[None]:
+        with trio.CancelScope() as scope:
+            if (server := self._context.server) is None or server.primary.id != primary.id:
+                scope.cancel()
+            self._bound[scope] = primary.id
+            try:
+                yield
+            finally:
+                del self._bound[scope]
+
+    @contextmanager
+    def _counted(self, node: NodeId) -> Iterator[None]:
+        self._tunnels[node] += 1
+        try:
+            yield
+        finally:
+            self._tunnels[node] -= 1
+
+    # --- the SQL process ----------------------------------------------------------------------------------------
+
+    async def _accept(self, nursery: trio.Nursery) -> None:
+        path = self._context.core.home.postgres_socket
+        await trio.Path(path).unlink(missing_ok=True)
+        with trio.socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+            await listener.bind(str(path))  # in a folder that only the daemon's user can enter
+            listener.listen(BACKLOG)
+            while True:
+                try:
+                    channel, _ = await listener.accept()
+                except OSError as error:
+                    if error.errno not in OUT_OF_RESOURCES:
+                        raise
+                    await trio.sleep(ACCEPT_RETRY_S)
+                else:
+                    nursery.start_soon(self._serve, channel)
+
+    async def _serve(self, channel: trio.socket.SocketType) -> None:
+        async def notice_departure() -> None:
+            with suppress(OSError):
+                await channel.recv(1)
+            asking.cancel()
+
+        # After an OSError the SQL process has left, or sees the socket close and tells its client.
+        with channel, suppress(OSError, trio.TooSlowError):
+            with trio.fail_after(REQUEST_S):
+                operation, _, database = (await channel.recv(PACKET_BYTES_MAX)).decode().partition(" ")
+            found = None
+            try:
+                with trio.CancelScope() as asking:
+                    async with background(notice_departure):
+                        if operation == "barrier":
+                            await self._barrier()
+                            await channel.send(b"passed")
+                        else:
+                            found = await self._open(database, direct=True)
+                if found is not None and isinstance(found[1], RunningMember):
+                    await _hand_over(channel, found[1])
+                elif found is not None and not isinstance(found[1], RunningMember):
+                    await self._carry(channel, found[0], found[1])
+            except FreecloudError as error:
+                await channel.send(f"unavailable {error.why or error.what}".encode())
+
+    async def _barrier(self) -> None:
+        if (running := self._running(self._context.require_server().primary.id)) is None:
+            raise UnavailableError("the primary is no longer on this node")
+        await running.barriers.wait()
+
+    async def _carry(self, channel: trio.socket.SocketType, primary: Member, tunnel: Tunnel) -> None:
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(tunnel.aclose)
+            mine, its = socket.socketpair()
+            stream = SocketByteStream(mine)
+            stack.push_async_callback(stream.aclose)
+            with its:
+                await _send(channel, "remote", its.fileno())
+            channel.close()
+            with self._while_primary(primary), self._counted(primary.node):
+                await splice(stream, tunnel)
+
+
+async def _hand_over(channel: trio.socket.SocketType, running: RunningMember) -> None:
+    watch = running.postmaster.watch
+    async with await connect_port(running.postmaster.port) as stream:
+        with ExitStack() as stack:
+            log, process = watch.copy_descriptors(stack)
+            words = ("local", str(watch.offset), *(name or ALL_HELD for name in watch.held))
+            await _send(channel, " ".join(words), stream.socket.fileno(), log, process)
+
+
+async def _send(channel: trio.socket.SocketType, text: str, *descriptors: int) -> None:
+    await channel.sendmsg([text.encode()], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array("i", descriptors))])

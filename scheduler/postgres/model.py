@@ -1,0 +1,127 @@
+"""What the nodes report about their PostgreSQL members, and what the cluster state asks of each member."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum
+from typing import TYPE_CHECKING
+
+from consensus.ledger.postgres_records import Member, Server
+from consensus.ledger.records import MemberStatus
+from consensus.ledger.voters import is_stopping
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from mesh.versioned import Codec, Limits
+
+if TYPE_CHECKING:
+    from consensus.ledger.ledger_state import LedgerState
+
+TEXT_CHARACTERS_MAX = 600
+
+MESSAGES = Codec(Limits(total_bytes_max=1 << 17, text_bytes_max=4 * TEXT_CHARACTERS_MAX, items_max=512))
+
+
+class State(Enum):
+    ABSENT = "absent"  # the node runs no member
+    INSTALLING = "installing"
+    COPYING = "copying"  # it creates its data directory
+    STARTING = "starting"  # or it has stopped answering
+    RUNNING = "running"
+    BROKEN = "broken"  # only a new copy can help
+
+
+@MESSAGES.message("postgres.report")
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The state of one node's member."""
+
+    member: str = ""
+    state: State = State.ABSENT
+    epoch: int = 0  # that it has been configured for
+    is_primary: bool = False  # it has left recovery
+    is_serving: bool = False  # it admits clients
+    is_streaming: bool = False  # it receives WAL from the member before it
+    position: int = 0  # the end of the WAL on its disk
+    replayed: int = 0
+    connections: int = 0
+    version: str = ""
+    is_current: bool = False  # it runs with the packages and settings in the cluster state
+    is_disk_full: bool = False
+    problem: str = ""  # its last failure, until it has recovered
+    unfit: str = ""  # why this node cannot run a member at all
+
+
+class Standing(Enum):
+    STAYING = "staying"
+    STOPPING = "stopping"  # `freecloud down`; it is expected back
+    LEAVING = "leaving"  # `freecloud nodes drain`
+    GONE = "gone"  # removed from the mesh
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """A trusted node as a place for a member."""
+
+    name: str
+    standing: Standing = Standing.STAYING
+    is_durable: bool = True  # it keeps its disk, and is neither metered nor sleeping
+    zone: str = ""
+    memory_index: int = 0  # at which it last returned without its Raft log, perhaps from an old copy of its disk
+
+
+def hosts_of(state: LedgerState) -> Mapping[NodeId, Host]:
+    """Describe the trusted members of the mesh, including removed ones."""
+    hosts = {}
+    for node, member in state.members.items():
+        if member.status is MemberStatus.DRAINING:
+            standing = Standing.STOPPING if is_stopping(member) else Standing.LEAVING
+        else:
+            standing = Standing.STAYING if member.status is MemberStatus.ACTIVE else Standing.GONE
+        if member.trusted:
+            memory_index = state.memories[node].index if node in state.memories else 0
+            hosts[node] = Host(member.name, standing, member.may_vote and member.seen_alive, member.zone, memory_index)
+    return hosts
+
+
+def may_be_outdated(server: Server, member: Member, host: Host) -> bool:
+    """Check whether a member's disk may have gone back in time, so that other copies must be preferred."""
+    return member.index < host.memory_index and not (server.is_alone and member == server.primary)
+
+
+NOBODY = "nobody"
+"""A standby name that no member has. Commits that wait for it are never acknowledged."""
+
+
+def wire_name(member: Member) -> str:
+    """Return a member's `application_name`, which is also the name of its replication slot."""
+    return f"member_{member.id}"
+
+
+@dataclass(frozen=True, slots=True)
+class Duty:
+    """The place of one member in the chain."""
+
+    epoch: int
+    upstream: Member | None  # None for the primary
+    downstream: Member | None
+    standby_name: str  # the value of `synchronous_standby_names`
+
+    @property
+    def is_primary(self) -> bool:
+        return self.upstream is None
+
+
+def duty_of(server: Server, member_id: str) -> Duty | None:
+    """Return a member's place, or None if it has left.
+
+    Only a primary that runs alone has no standby name, so a promoted standby never acknowledges a commit by itself.
+    """
+    members = server.members
+    place = next((at for at, each in enumerate(members) if each.id == member_id), None)
+    if place is None:
+        return None
+    downstream = members[place + 1] if place + 1 < len(members) else None
+    if place:
+        return Duty(server.epoch, members[place - 1], downstream, NOBODY)
+    name = "" if server.is_alone else wire_name(server.standby) if server.standby else NOBODY
+    return Duty(server.epoch, None, downstream, name)

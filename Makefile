@@ -20,7 +20,7 @@ TWO_JOBS := $(MAKE) --no-print-directory --jobs 2 --output-sync
 PACKAGES := cli consensus daemon gossip mesh query scheduler storage
 
 .DEFAULT_GOAL := help
-.PHONY: help setup system restic oidc page page-types page-lint page-test demo quick test unit sim e2e conformance fuzz bench soak lint python-lint docs lock clean
+.PHONY: help setup system restic postgres oidc page page-types page-lint page-test demo quick test unit sim e2e conformance fuzz bench soak lint python-lint docs lock clean
 
 help: ## show this list
 	@grep -hE '^[a-z0-9]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
@@ -40,6 +40,9 @@ system: ## install the Debian packages that some tests need (needs root; those t
 
 restic: setup ## install restic from conda-forge for the tests of volumes, unless this machine has a recent one
 	@$(BIN)/python -m tests.tools.restic
+
+postgres: setup ## download PostgreSQL from conda-forge for the tests of the managed server
+	@$(BIN)/python -m tests.tools.postgres_mirror
 
 $(NODE_STAMP): dashboard/package-lock.json
 	@command -v npm >/dev/null || sh tests/system-packages.sh
@@ -75,10 +78,10 @@ quick: ## run the linters, type checks and the tests that start no daemon
 	$(PARALLEL) -n 2 -m "not slow and not soak" --ignore tests/acceptance --ignore tests/browser tests
 
 test: system ## run `quick` and the tests with real daemons, as CI does
-	@$(TWO_JOBS) lint page-test oidc restic
+	@$(TWO_JOBS) lint page-test oidc restic postgres
 	$(PARALLEL) -m "not soak" tests
 
-unit: setup oidc restic ## run the unit tests
+unit: setup oidc restic postgres ## run the unit tests
 	$(PARALLEL) -m "not soak" tests/unit
 
 sim: setup ## run the simulator; SEEDS=n sets the number of seeds, SEED=n replays one
@@ -88,7 +91,7 @@ else
 	$(BIN)/python -m tests.sim.run --seeds $(SEEDS) --keep .soak/sim.run
 endif
 
-e2e: setup system oidc restic $(NODE_STAMP) ## run the tests with real daemons
+e2e: setup system oidc restic postgres $(NODE_STAMP) ## run the tests with real daemons
 	$(PARALLEL) -m "not soak" tests/acceptance tests/browser
 
 conformance: setup system ## compare with PostgreSQL, and run third-party clients and test cases
@@ -100,7 +103,7 @@ fuzz: setup ## fuzz the parsers
 bench: setup ## run the benchmarks at small sizes
 	$(BIN)/python -m bench
 
-soak: setup oidc restic $(NODE_STAMP) ## run all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
+soak: setup oidc restic postgres $(NODE_STAMP) ## run all tests, simulations and benchmarks at full size; ONLY="tests fuzz" selects, AGAIN=1 repeats passed parts
 	@sh tests/system-packages.sh soak
 	$(BIN)/python -m bench.soak $(addprefix --only ,$(ONLY)) $(if $(AGAIN),--again)
 

@@ -40,7 +40,7 @@ from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
-from daemon.api.sql import database, db_instances, postgres_databases, shards
+from daemon.api.sql import database, db_instances, postgres, postgres_databases, shards
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
@@ -91,6 +91,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *s3_keys.OPERATIONS,
     *database.OPERATIONS,
     *db_instances.OPERATIONS,
+    *postgres.OPERATIONS,
     *postgres_databases.OPERATIONS,
     *shards.OPERATIONS,
     *certificate.OPERATIONS,

@@ -1,0 +1,1 @@
+"""Tests that share one mesh with a managed PostgreSQL server."""

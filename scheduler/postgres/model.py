@@ -49,6 +49,10 @@ class Report:
     is_disk_full: bool = False
     problem: str = ""  # its last failure, until it has recovered
     unfit: str = ""  # why this node cannot run a member at all
+    archive_problem: str = ""  # why WAL or a base backup cannot be archived, or archived WAL cannot be released
+    archive_backlog: int = 0  # the complete WAL segments that it keeps because they are not known to be archived
+    archive_lag_s: int = 0  # the age of the oldest of them
+    base_backup_ms: int = 0  # on the primary, when the latest base backup ended; 0 if there is none or it is unknown
 
 
 class Standing(Enum):

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Collection
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import TYPE_CHECKING
 
-import trio
-
-from daemon.base.clock import deadline_in, wall_ms
-from daemon.cluster.leader_wait import CHANGE_S
-from mesh.errors import MissingError, NoQuorumError, UsageError
-from storage.chunks.chunks import CHUNK_BYTES, Plain
-from storage.index.index_entries import StoredObject
-from storage.index.index_tables import KEYS_MAX
+from daemon.base.clock import wall_ms
+from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
+from mesh.errors import MissingError, UsageError
 from storage.objects.incoming import Upload
 from storage.objects.service import Files
 
 if TYPE_CHECKING:
-    from daemon.apps.volumes.rest_server import CheckWrite, Emit, Listing
+    from daemon.apps.volumes.rest_server import CheckWrite, Listing
     from scheduler.volumes.repository import Repository
 
 BUCKET = "_volumes"
@@ -28,9 +23,6 @@ REPOSITORIES = "repositories/"
 UPLOADS = "uploads/"
 
 UPLOAD_KEPT_MS = 24 * 3600 * 1000
-
-READ_BYTES = 4 * CHUNK_BYTES
-"""The part of an upload that is in memory while it is read."""
 
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 
@@ -46,7 +38,7 @@ class Repositories:
     """
 
     def __init__(self, files: Files, *, now_ms: Callable[[], int] = wall_ms) -> None:
-        self._files = files.with_system_buckets()
+        self._files = files
         self._uploads = _Objects(self._files, UPLOADS)
         self._now_ms = now_ms
 
@@ -78,19 +70,8 @@ class Repositories:
         size_bytes = await self._uploads.size(_checked(upload_id))
         if size_bytes is None:
             raise MissingError("the uploaded archive no longer exists", hint="import it again")
-        async with aclosing(self._upload_chunks(upload_id, size_bytes)) as chunks:
+        async with aclosing(self._uploads.chunks(upload_id, size_bytes)) as chunks:
             yield chunks
-
-    async def _upload_chunks(self, upload_id: str, size_bytes: int) -> AsyncGenerator[bytes, None]:
-        chunks: list[bytes] = []
-
-        async def collect(chunk: bytes) -> None:
-            chunks.append(chunk)
-
-        for first in range(0, size_bytes, READ_BYTES):
-            await self._uploads.read(upload_id, first, min(size_bytes, first + READ_BYTES), collect)
-            while chunks:
-                yield chunks.pop(0)
 
     async def delete_upload(self, upload_id: str) -> None:
         """Delete an uploaded archive. It is safe to repeat."""
@@ -114,57 +95,18 @@ def _checked(identifier: str) -> str:
     return identifier
 
 
-class _Objects:
-    """The objects under one prefix of the bucket, as a `RepositoryStore`. The first write creates the bucket."""
+class _Objects(SystemObjects):
+    """The objects under one prefix of the bucket, as a `RepositoryStore`."""
 
     def __init__(self, files: Files, prefix: str) -> None:
-        self._files = files
-        self._prefix = prefix
-
-    async def _refresh(self) -> bool:
-        """Catch up with the writes that any node has acknowledged, and return whether the bucket exists."""
-        if await self._files.refresh(BUCKET):
-            raise NoQuorumError("cannot read the snapshots of volumes", why="this node cannot reach a quorum")
-        with suppress(MissingError):
-            self._files.bucket(BUCKET)
-            return True
-        return False
-
-    async def size(self, path: str) -> int | None:
-        if not await self._refresh():
-            return None
-        stored = self._files.known(self._files.bucket(BUCKET), self._prefix + path)
-        return None if stored is None else stored.content.size_bytes
-
-    async def read(self, path: str, first: int, end: int, emit: Emit) -> None:
-        async def emit_bytes(piece: Plain) -> None:
-            await emit(bytes(piece))
-
-        stored = self._files.find(BUCKET, self._prefix + path)
-        await self._files.read(BUCKET, stored, emit_bytes, first=first, end=end)
+        super().__init__(files, BUCKET, prefix, "the snapshots of volumes")
 
     async def write(self, path: str, chunks: AsyncIterable[bytes], size_bytes: int) -> None:
-        await self._files.ensure_system_bucket(BUCKET, deadline=deadline_in(CHANGE_S))
         # A second config would make the whole repository unreadable.
         unless = ("*",) if path == "config" else ()
-        upload = Upload("application/octet-stream", if_none_match=unless, size_bytes=size_bytes)
-        await self._files.put(BUCKET, self._prefix + path, chunks, upload, change_s=CHANGE_S)
-
-    async def delete(self, path: str) -> None:
-        if await self.size(path) is not None:
-            with suppress(MissingError):
-                await self._files.delete(BUCKET, self._prefix + path, deadline=deadline_in(CHANGE_S))
+        await self.put(path, chunks, Upload(CONTENT_TYPE, if_none_match=unless, size_bytes=size_bytes))
 
     async def pages(self, folder: str) -> Listing:
         async with aclosing(self.objects(f"{folder}/")) as pages:
             async for page in pages:
                 yield [(path.removeprefix(f"{folder}/"), stored.content.size_bytes) for path, stored in page]
-
-    async def objects(self, prefix: str) -> AsyncGenerator[list[tuple[str, StoredObject]], None]:
-        """Yield pages of the objects whose paths start with `prefix`, each with its path."""
-        has_more, after = await self._refresh(), ""
-        while has_more:
-            page = self._files.page(BUCKET, prefix=self._prefix + prefix, delimiter="", after=after, limit=KEYS_MAX)
-            yield [(stored.key.removeprefix(self._prefix), stored) for stored in page.objects]
-            has_more, after = bool(page.after), page.after
-            await trio.lowlevel.checkpoint()

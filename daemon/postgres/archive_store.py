@@ -1,0 +1,168 @@
+"""Stores the base backups and the WAL of a managed server in a system bucket, compressed with zstd.
+
+SERVER/history/GENERATION/NAME   a timeline history file
+SERVER/base/GENERATION/ID        a tar archive from pg_basebackup
+SERVER/wal/GENERATION/NAME       a WAL segment
+
+Each object is written once and whole, and its fields describe it, so the archive has no index that could be outdated.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import secrets
+from collections import defaultdict
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from contextlib import aclosing
+from dataclasses import replace
+from typing import BinaryIO
+
+import trio
+import zstandard
+
+from daemon.base.clock import wall_ms
+from daemon.cluster.system_objects import CONTENT_TYPE, SystemObjects
+from daemon.postgres.context import PostgresContext
+from mesh.errors import DamagedError, MissingError
+from scheduler.postgres import archive
+from scheduler.postgres.archive import SEGMENT, SEGMENT_BYTES, Base, Generation, Replay, Span
+from storage.index.index_entries import Fields
+from storage.objects.incoming import Upload
+from storage.objects.service import Files
+
+BUCKET = "_postgres"
+PIECE_BYTES = 256 * 1024
+BASE_FIELDS = ("finished_ms", "timeline", "first", "last", "data_bytes")
+
+
+async def restorable_window(context: PostgresContext) -> list[Span]:
+    """Return the periods that `restore --at` can reach, oldest first: normally one, and none before the first backup.
+
+    This works on any node and lists the whole archive. Raises UnavailableError if the file store has no quorum.
+    """
+    server = context.require_server()
+    return archive.window_of(await ArchiveStore(context.files, server.id).replays(server.generation), wall_ms())
+
+
+class ArchiveStore:
+    """The archive of one server. Every node reaches it."""
+
+    def __init__(self, files: Files, server_id: str) -> None:
+        self._objects = SystemObjects(files, BUCKET, f"{server_id}/", "the PostgreSQL archive")
+
+    async def generations(self, *, with_segments: bool = True) -> dict[int, Generation]:
+        """List the archive. The histories come last, so that they cover the timelines of all listed files."""
+        found: dict[int, Generation] = defaultdict(Generation)
+        async for number, name, fields in self._list("base"):
+            numbers = [int(fields[each]) for each in BASE_FIELDS]
+            finished_ms, timeline, first, last, data_bytes = numbers
+            found[number].bases.append(Base(number, finished_ms, timeline, first, last, data_bytes, name))
+        if with_segments:
+            async for number, name, fields in self._list("wal"):
+                found[number].segments[name] = int(fields["written_ms"])
+        newest = {number: name async for number, name, _ in self._list("history")}
+        for number, name in newest.items():
+            content = b"".join([piece async for piece in self.read_file(number, name)])
+            found[number] = replace(found[number], history=archive.parse_history(archive.timeline_of(name), content))
+        return dict(found)
+
+    async def replays(self, generation: int) -> list[Replay]:
+        return archive.replays_of(await self.generations(), generation)
+
+    async def _list(self, kind: str) -> AsyncIterator[tuple[int, str, dict[str, str]]]:
+        async for page in self._objects.objects(f"{kind}/"):
+            for path, stored in page:
+                _, number, name = path.split("/")
+                yield int(number), name, dict(stored.fields)
+
+    async def has_file(self, generation: int, name: str) -> bool:
+        return await self._objects.find(_path(generation, name)) is not None
+
+    async def put_file(self, generation: int, name: str, file: BinaryIO) -> bool:
+        """Store a segment or a history file. Return False if the archive has other content under its name."""
+        digest = await trio.to_thread.run_sync(lambda: hashlib.file_digest(file, "sha256").hexdigest())  # type: ignore[arg-type]
+        if (stored := await self._objects.find(_path(generation, name))) is not None:
+            return dict(stored.fields)["sha256"] == digest
+        file.seek(0)
+        reader = zstandard.ZstdCompressor(level=1, write_checksum=True).stream_reader(file, closefd=False)
+
+        async def pieces() -> AsyncGenerator[bytes, None]:
+            while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
+                yield piece
+
+        fields = ("sha256", digest), ("written_ms", str(os.fstat(file.fileno()).st_mtime_ns // 1_000_000))
+        async with aclosing(pieces()) as content:
+            await self._objects.put(
+                _path(generation, name), content, Upload(CONTENT_TYPE, fields, if_none_match=("*",))
+            )
+        return True
+
+    async def read_file(self, generation: int, name: str) -> AsyncGenerator[bytes, None]:
+        """Yield the content of a segment or a history file."""
+        size_bytes = 0
+        async with aclosing(self._unpacked(_path(generation, name))) as pieces:
+            async for piece in pieces:
+                size_bytes += len(piece)
+                yield piece
+        if SEGMENT.fullmatch(name) and size_bytes != SEGMENT_BYTES:
+            raise DamagedError(f"the archived WAL segment {name} has {size_bytes} bytes instead of {SEGMENT_BYTES}")
+
+    async def put_base(self, generation: int, packed: AsyncIterable[bytes], describe: Callable[[], Base]) -> None:
+        """Store a base backup. `describe` is called after its last byte."""
+
+        def fields() -> Fields:
+            return tuple((name, str(getattr(describe(), name))) for name in BASE_FIELDS)
+
+        path = f"base/{generation}/{secrets.token_hex(8)}"
+        await self._objects.put(path, packed, Upload(CONTENT_TYPE, late_fields=fields))
+
+    def read_base(self, base: Base) -> AsyncGenerator[bytes, None]:
+        """Yield the tar archive of a base backup."""
+        return self._unpacked(f"base/{base.generation}/{base.path}")
+
+    async def _unpacked(self, path: str) -> AsyncGenerator[bytes, None]:
+        if (size_bytes := await self._objects.size(path)) is None:
+            raise MissingError(f"the PostgreSQL archive no longer has {path}")
+        async with aclosing(self._objects.chunks(path, size_bytes)) as chunks:
+            reader = zstandard.ZstdDecompressor().stream_reader(BlockingReader(chunks), read_across_frames=True)  # type: ignore[arg-type]
+            try:
+                while piece := await trio.to_thread.run_sync(reader.read, PIECE_BYTES):
+                    yield piece
+            except zstandard.ZstdError as error:
+                raise DamagedError(f"cannot read {path} in the PostgreSQL archive", why=str(error)) from error
+
+    async def prune(self, generations: dict[int, Generation], kept: Base) -> None:
+        """Delete what precedes a base backup. Each file goes before those that it needs, so this may be interrupted."""
+        for base in archive.expired_bases(generations, kept):
+            await self._objects.delete(f"base/{base.generation}/{base.path}")
+        for number, name in archive.expired_segments(generations, kept):
+            await self._objects.delete(_path(number, name))
+        for number, name, _ in [each async for each in self._list("history")]:
+            if number < kept.generation:
+                await self._objects.delete(_path(number, name))
+
+    async def delete_all(self) -> None:
+        async for page in self._objects.objects(""):
+            for path, _ in page:
+                await self._objects.delete(path)
+
+
+class BlockingReader:
+    """Lets a worker thread read an asynchronous stream as a file."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces, self._rest = pieces, memoryview(b"")
+
+    def read(self, size: int) -> bytes:
+        if not self._rest:
+            self._rest = memoryview(trio.from_thread.run(self._next))
+        piece, self._rest = self._rest[:size], self._rest[size:]
+        return bytes(piece)
+
+    async def _next(self) -> bytes:
+        return await anext(self._pieces, b"")
+
+
+def _path(generation: int, name: str) -> str:
+    return f"{'wal' if SEGMENT.fullmatch(name) else 'history'}/{generation}/{name}"

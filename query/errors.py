@@ -64,6 +64,11 @@ class Unsupported(SqlError):
     """A refusal of something that PostgreSQL can do."""
 
 
+POSTGRES_HINT = (
+    "The mesh can also run PostgreSQL itself: set `database: {engine: postgres}` in app.yaml, "
+    "or move an app's data with `freecloud db move APP --to postgres`."
+)
+
 OTHER_RESULT = "cached plan must not change result type"
 
 
@@ -79,8 +84,8 @@ def aborted() -> SqlError:
 
 
 def unsupported(what: str, *, position: int = 0) -> SqlError:
-    """What PostgreSQL can do, and this database cannot: refused by name, never done otherwise."""
-    return Unsupported("0A000", f"{what} is not supported", position=position)
+    """Make the error for a feature that PostgreSQL has and this engine lacks."""
+    return Unsupported("0A000", f"{what} is not supported", hint=POSTGRES_HINT, position=position)
 
 
 def too_deep() -> SqlError:

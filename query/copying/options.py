@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from mesh.dataclass import dataclass
 from query.bind.coercions import located
-from query.errors import SqlError
+from query.errors import POSTGRES_HINT, SqlError
 
 TRUE = frozenset(("true", "on", "1"))
 FALSE = frozenset(("false", "off", "0"))
@@ -65,7 +65,7 @@ def read_options(given: Sequence[tuple[str, Given]], *, is_from: bool, places: S
     )
     _check(options, found, is_from=is_from)
     if str(found.get("encoding", "utf8")).lower() not in UTF8:
-        raise SqlError("0A000", f"COPY with encoding {found['encoding']} is not supported")
+        raise SqlError("0A000", f"COPY with encoding {found['encoding']} is not supported", hint=POSTGRES_HINT)
     return options
 
 

@@ -15,7 +15,6 @@ from query.defining.draft import Draft
 from query.defining.expressions import bind, binder, columns_in, is_immutable, is_untyped, plain_type, stored
 from query.errors import SqlError, unsupported
 from query.parse import tree
-from query.parse.functions import needs_engine
 from query.parse.rewriting import nodes
 from query.parse.table_tree import ColumnClause, Names
 from query.parse.written_queries import QueryWriter
@@ -69,7 +68,7 @@ def check_storable(column: str, type_: int) -> None:
     try:
         codec_of(type_)
     except SqlError as error:
-        raise needs_engine(f"a column of type {format_type(type_)}") from error
+        raise unsupported(f"a column of type {format_type(type_)}") from error
 
 
 def serial_type(clause: ColumnClause) -> int | None:

@@ -17,7 +17,6 @@ from query.defining.signatures import require_type
 from query.defining.uses import definer_of
 from query.errors import SqlError, unsupported
 from query.parse import tree
-from query.parse.functions import needs_engine
 from query.parse.routine_tree import CreateFunction, FunctionOption, FunctionSetting, ParameterClause
 from query.parse.written import quoted
 from query.resolution.casts import Context as Occasion
@@ -42,7 +41,7 @@ def create_function(draft: Draft, statement: CreateFunction) -> str:
     if "language" not in given:
         raise SqlError("42P13", "no language specified")
     if given["language"] not in LANGUAGES:
-        raise needs_engine(f"a function in language {given['language']}")
+        raise unsupported(f"a function in language {given['language']}")
     if "body" not in given:
         raise SqlError("42P13", "no function body specified")
     if len(str(given["body"]).encode()) > CATALOG.limits.text_bytes_max:
@@ -182,9 +181,9 @@ def _check_pseudo_types(function: Function) -> None:
             raise SqlError("42P13", "trigger functions cannot have declared arguments", hint=hint)
     for each in function.parameters:
         if (name := _pseudo_name(each.type)) and each.type != RECORD:
-            raise needs_engine(f"a function with a parameter of type {name}")
+            raise unsupported(f"a function with a parameter of type {name}")
     if (name := _pseudo_name(function.returns)) and function.returns not in (RECORD, VOID, TRIGGER):
-        raise needs_engine(f"a function that returns {name}")
+        raise unsupported(f"a function that returns {name}")
 
 
 def _check_replaceable(draft: Draft, old: Function, new: Function) -> None:

@@ -19,10 +19,9 @@ from query.defining.functions import TRIGGER
 from query.defining.plan_types import Change, DdlPlan
 from query.defining.signatures import find_function, overloads
 from query.defining.stored_literals import LiteralNormalizer
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.parse import tree
 from query.parse.action_tree import EnableTrigger
-from query.parse.functions import needs_engine
 from query.parse.rewriting import nodes, rewritten
 from query.parse.routine_tree import CreateTrigger, MemberName
 from query.parse.written_queries import written
@@ -82,7 +81,7 @@ def _function(draft: Draft, statement: CreateTrigger) -> Function:
     function = None if is_built_in else find_function(draft, MemberName(statement.function, ()))
     name = ".".join(statement.function)
     if function is None:
-        raise needs_engine(f"a trigger that executes the built-in function {name}")
+        raise unsupported(f"a trigger that executes the built-in function {name}")
     require(draft.catalog, draft.context.role, function, "X")
     if function.returns != TRIGGER:
         raise SqlError("42P17", f"function {name} must return type trigger")

@@ -10,7 +10,7 @@ from functools import cache
 
 from mesh.dataclass import dataclass
 from query import types
-from query.errors import SqlError
+from query.errors import POSTGRES_HINT, SqlError
 from query.resolution.system_rows import system_relation, system_rows
 from query.resolution.types import format_type, type_of
 
@@ -115,7 +115,7 @@ def class_parameters(found: OperatorClass, given: Sequence[tuple[str, str]]) -> 
     elif found.name.endswith("_minmax_multi_ops"):
         limits = {"values_per_range": range(8, 257)}
     elif given and found.name.endswith("_bloom_ops"):
-        raise SqlError("0A000", f"parameters of the operator class {found.name} are not supported")
+        raise SqlError("0A000", f"parameters of the operator class {found.name} are not supported", hint=POSTGRES_HINT)
     elif given:
         raise SqlError("22023", f"operator class {found.name} has no options")
     return checked(limits, given)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesh.dataclass import dataclass
-from query.errors import SqlError
+from query.errors import POSTGRES_HINT, SqlError
 
 ALWAYS = "plpgsql"
 """The extension that every database has. It has no catalog record."""
@@ -42,7 +42,7 @@ def require(name: str, version: str = "") -> AvailableExtension:
             "0A000",
             f'extension "{name}" is not available',
             detail=f"The available extensions are {', '.join(KNOWN)}.",
-            hint="To use other extensions, attach a PostgreSQL server with `freecloud db attach`.",
+            hint=POSTGRES_HINT,
         )
     if version not in ("", found.version):
         what = f'extension "{name}" has no installation script nor update path for version "{version}"'

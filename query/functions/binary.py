@@ -12,7 +12,7 @@ from binascii import a2b_base64
 from collections.abc import Callable
 
 from query.context import interrupts
-from query.errors import SqlError
+from query.errors import POSTGRES_HINT, SqlError
 from query.functions.library import Library, Scalar
 from query.values.texts import decoded, unhex
 
@@ -163,7 +163,7 @@ CHARACTER_SETS = {"utf8": "utf-8", "unicode": "utf-8", "latin1": "latin-1", "iso
 def _character_set(name: str) -> str:
     found = CHARACTER_SETS.get(re.sub(r"[^a-z0-9]", "", name.lower()))
     if found is None:
-        raise SqlError("0A000", f'conversion from and to encoding "{name}" is not supported')
+        raise SqlError("0A000", f'conversion from and to encoding "{name}" is not supported', hint=POSTGRES_HINT)
     return found
 
 

@@ -12,7 +12,7 @@ import re
 import secrets
 
 from query.context.settings import StatementContext
-from query.errors import SqlError, unsupported
+from query.errors import POSTGRES_HINT, SqlError, unsupported
 from query.functions.library import Library
 
 LIBRARY = Library()
@@ -69,7 +69,9 @@ def random_bytes(count: int) -> bytes:
 def gen_salt(algorithm: str, cost: int = 0) -> str:
     """Generate a bcrypt salt. A cost of 0 means the default."""
     if algorithm.lower() in ("des", "xdes", "md5"):
-        raise SqlError("0A000", f"gen_salt('{algorithm}') is not supported", hint="Use gen_salt('bf').")
+        raise SqlError(
+            "0A000", f"gen_salt('{algorithm}') is not supported", hint=f"Use gen_salt('bf'). {POSTGRES_HINT}"
+        )
     if algorithm.lower() != "bf":
         raise SqlError("22023", "gen_salt: Unknown salt algorithm")
     if (cost := cost or COST_DEFAULT) not in COSTS:
@@ -91,7 +93,7 @@ def crypt(moment: StatementContext, password: str, setting: str) -> str:
 
 def _read_setting(setting: str) -> tuple[int, str]:
     if len(setting) >= 2 and not setting.startswith("$2a$"):
-        hint = "Use a salt from gen_salt('bf'), or a hash that begins with $2a$."
+        hint = f"Use a salt from gen_salt('bf'), or a hash that begins with $2a$. {POSTGRES_HINT}"
         raise SqlError("0A000", "crypt() with an algorithm other than bf is not supported", hint=hint)
     found = _SALT.match(setting)
     if found is None or int(found[1]) not in COSTS:

@@ -31,7 +31,6 @@ from query.parse.action_tree import (
 )
 from query.parse.creating import KINDS, Creating
 from query.parse.definition_tree import Alter, AlterSequence, Comment, Definition, Drop, Truncate
-from query.parse.functions import needs_engine
 from query.parse.routine_tree import MEMBER_KINDS, CommentOnMember
 from query.parse.table_tree import Names, SequenceOption
 from query.parse.tokens import Kind
@@ -131,7 +130,7 @@ class Altering(Creating):
                 return EnableTrigger(enabled, "" if group else self.name(), group == "all")
         for words in NOT_OF_TABLES:
             if self.is_word(*words):
-                raise needs_engine(f"ALTER TABLE … {' '.join(words).upper()}", at)
+                raise unsupported(f"ALTER TABLE … {' '.join(words).upper()}", position=at + 1)
         if self.take("add"):
             return self._add()
         if self.take("drop"):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.errors import SqlError, unsupported
+from query.errors import SqlError, Unsupported, unsupported
 from query.parse.command_tree import Execute
 from query.parse.definition_tree import (
     CreateDatabase,
@@ -23,7 +23,6 @@ from query.parse.definition_tree import (
     Refresh,
     SchemaElement,
 )
-from query.parse.functions import needs_engine
 from query.parse.members import Members
 from query.parse.table_tree import Names, ShardOptions
 from query.parse.tokens import Kind
@@ -88,7 +87,7 @@ class Creating(Members):
         """Raises 0A000 if something comes next that PostgreSQL has, and this database has not."""
         for kind in KINDS:
             if self.is_word(*kind):
-                raise needs_engine(f"{verb} {' '.join(kind).upper()}", at)
+                raise unsupported(f"{verb} {' '.join(kind).upper()}", position=at + 1)
 
     # --- tables -----------------------------------------------------------------------------------------------
 
@@ -100,9 +99,9 @@ class Creating(Members):
         at = self.next.at
         name = self.names()
         if self.take("of"):
-            raise needs_engine("CREATE TABLE OF type", at)
+            raise unsupported("CREATE TABLE OF type", position=at + 1)
         if self.is_word("partition", "of"):
-            raise needs_engine("a partitioned table", at)
+            raise unsupported("a partitioned table", position=at + 1)
         if self._has_only_names():
             columns = self.column_names() if self.is_mark("(") else ()
             parameters, sharding, on_commit = self._behind_table(at)
@@ -137,9 +136,9 @@ class Creating(Members):
 
     def _behind_table(self, at: int) -> tuple[Names, ShardOptions, str]:
         if self.is_word("inherits"):
-            raise needs_engine("table inheritance", at)
+            raise unsupported("table inheritance", position=at + 1)
         if self.is_word("partition", "by"):
-            raise needs_engine("a partitioned table", at)
+            raise unsupported("a partitioned table", position=at + 1)
         if self.take("using"):
             self.table_method()
         has_parameters = not self.take("without", "oids") and self.take("with")
@@ -217,7 +216,7 @@ class Creating(Members):
             self.table_method()
         parameters, sharding = self.table_parameters() if self.take("with") else ((), ())
         if sharding:
-            raise unsupported("a sharded materialized view", position=at + 1)
+            raise Unsupported("0A000", "a sharded materialized view is not supported", position=at + 1)
         if self.take("tablespace"):
             self.name()
         self.expect("as")

@@ -7,14 +7,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from query.errors import SqlError, Unsupported, unsupported
+from query.errors import SqlError, unsupported
 from query.parse.parameters import Parameters
 from query.parse.routine_tree import CreateFunction, Do, FunctionOption, FunctionSetting, MemberName, ParameterClause
 from query.parse.table_tree import Names
 from query.parse.tokens import Kind
 from query.parse.words import OF_FUNCTIONS
-
-ATTACH_HINT = "To use it, attach a PostgreSQL server with `freecloud db attach`."
 
 MODES = {("in", "out"): "b", ("inout",): "b", ("in",): "i", ("out",): "o", ("variadic",): "v"}
 
@@ -35,11 +33,6 @@ FLAGS: dict[str, tuple[str, str | bool]] = {
     "parallel restricted": ("parallel", "r"),
     "parallel unsafe": ("parallel", "u"),
 }
-
-
-def needs_engine(what: str, at: int = -1) -> SqlError:
-    """Make the 0A000 error for a feature that only an attached PostgreSQL server has."""
-    return Unsupported("0A000", unsupported(what).what, hint=ATTACH_HINT, position=at + 1)
 
 
 class Functions(Parameters):
@@ -90,7 +83,7 @@ class Functions(Parameters):
             returns = self._typed("", "o")
         options = self.function_options(creates=True)
         if self.is_word("begin", "atomic"):
-            raise needs_engine("a function body with BEGIN ATOMIC", self.next.at)
+            raise unsupported("a function body with BEGIN ATOMIC", position=self.next.at + 1)
         if self.take("return"):
             options = self._with_returned(options)
         return CreateFunction(name, parameters, returns, returns_set, options, at, replaces)
@@ -170,7 +163,7 @@ class Functions(Parameters):
         if self.is_word("reset"):
             return FunctionSetting(self.reset().name, None)
         if word := self.one_of("window", "support", "transform"):
-            raise needs_engine(f"a function with {word.upper()}", at)
+            raise unsupported(f"a function with {word.upper()}", position=at + 1)
         return None
 
     def _body_option(self) -> FunctionOption | None:
@@ -180,5 +173,5 @@ class Functions(Parameters):
             return None
         body = self.string()
         if self.is_mark(","):
-            raise needs_engine("a function in language c", self.next.at)
+            raise unsupported("a function in language c", position=self.next.at + 1)
         return FunctionOption("body", body)

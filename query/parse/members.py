@@ -5,9 +5,8 @@ Source: PostgreSQL 15, `gram.y` (DefineStmt, AlterEnumStmt, CreateTrigStmt, Crea
 
 from __future__ import annotations
 
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.parse.action_tree import Rename, SetOwner, SetSchema
-from query.parse.functions import needs_engine
 from query.parse.roles import Roles
 from query.parse.routine_tree import (
     AddValue,
@@ -48,11 +47,11 @@ class Members(Roles):
     def create_type(self, at: int) -> CreateEnum:
         name = self.names()
         if self.is_word("as", "range"):
-            raise needs_engine("CREATE TYPE … AS RANGE", at)
+            raise unsupported("CREATE TYPE … AS RANGE", position=at + 1)
         if not self.take("as"):
-            raise needs_engine("CREATE TYPE for a base type", at)
+            raise unsupported("CREATE TYPE for a base type", position=at + 1)
         if self.is_mark("("):
-            raise needs_engine("CREATE TYPE for a composite type", at)
+            raise unsupported("CREATE TYPE for a composite type", position=at + 1)
         self.expect("enum")
         return CreateEnum(name, self.in_brackets(lambda: () if self.is_mark(")") else self.listed(self.string)), at)
 
@@ -72,13 +71,13 @@ class Members(Roles):
     def create_trigger(self, at: int, *, replaces: bool) -> CreateTrigger:
         name = self.name()
         if self.is_word("instead", "of"):
-            raise needs_engine("an INSTEAD OF trigger", at)
+            raise unsupported("an INSTEAD OF trigger", position=at + 1)
         timing = self.one_of("before", "after") or self.refuse()
         events, columns = self._events(at)
         self.expect("on")
         table = self.names()
         if self.is_word("referencing"):
-            raise needs_engine("a trigger with REFERENCING", at)
+            raise unsupported("a trigger with REFERENCING", position=at + 1)
         level = "statement"
         if self.take("for"):
             self.take("each")
@@ -90,7 +89,7 @@ class Members(Roles):
         function = self.function_name()
         arguments = self.in_brackets(lambda: () if self.is_mark(")") else self.listed(self._trigger_argument))
         if level == "statement":
-            raise needs_engine("a statement-level trigger", at)
+            raise unsupported("a statement-level trigger", position=at + 1)
         return CreateTrigger(name, table, timing, events, columns, when, function, arguments, at, replaces)
 
     def _events(self, at: int) -> tuple[tuple[str, ...], Names]:
@@ -98,7 +97,7 @@ class Members(Roles):
         columns: Names = ()
         while not events or self.take("or"):
             if self.is_word("truncate"):
-                raise needs_engine("a TRUNCATE trigger", at)
+                raise unsupported("a TRUNCATE trigger", position=at + 1)
             event = self.one_of(*EVENTS) or self.refuse()
             if event in events:
                 raise SqlError("42601", "duplicate trigger events specified", position=self.ahead(-1).at + 1)
@@ -180,13 +179,13 @@ class Members(Roles):
         if kind != "trigger" and self.take("set", "schema"):
             return SetSchema(self.name())
         if self.is_word("depends") or self.is_word("no", "depends"):
-            raise needs_engine("DEPENDS ON EXTENSION", at)
+            raise unsupported("DEPENDS ON EXTENSION", position=at + 1)
         if kind == "type":
             return self._enum_action(at)
         if kind == "extension" and self.take("update"):
             return UpdateExtension(self.word_or_string() if self.take("to") else "")
         if kind == "extension" and (word := self.one_of("add", "drop")):
-            raise needs_engine(f"ALTER EXTENSION … {word.upper()}", at)
+            raise unsupported(f"ALTER EXTENSION … {word.upper()}", position=at + 1)
         if kind in ("function", "routine") and (options := self.function_options(creates=False)):
             self.take("restrict")
             return SetOptions(options)
@@ -203,5 +202,5 @@ class Members(Roles):
             self.expect("to")
             return RenameValue(old, self.string())
         if self.ahead().text in ("attribute", "("):
-            raise needs_engine("ALTER TYPE for a composite or base type", at)
+            raise unsupported("ALTER TYPE for a composite or base type", position=at + 1)
         return self.refuse()

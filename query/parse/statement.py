@@ -6,12 +6,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import islice
 
-from query.errors import SqlError
+from query.errors import SqlError, unsupported
 from query.limits import Limit
 from query.parse.command_tree import Command
 from query.parse.commands import Commands
 from query.parse.definition_tree import CreateTableAs, Definition
-from query.parse.functions import needs_engine
 from query.parse.routine_tree import Do
 from query.parse.tokens import Kind, Token, each_token, tokens_of
 from query.parse.tree import Delete, Expression, Insert, Query, Select, Update
@@ -38,7 +37,7 @@ class Statements(Commands):
     def _reader(self, word: str) -> Callable[[], Statement] | None:
         """Who reads statements that begin with this word; None: they are queries, or none at all."""
         if word in NOT_HERE:
-            raise needs_engine(word.upper(), self.next.at)
+            raise unsupported(word.upper(), position=self.next.at + 1)
         if word in ("begin", "start", "commit", "end", "rollback", "abort", "savepoint", "release"):
             return self.transaction
         if word in ("analyze", "analyse", "vacuum", "reindex", "cluster", "checkpoint"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from pathlib import Path
 
-from query.errors import Unsupported
+from query.errors import POSTGRES_HINT, Unsupported
 from query.parse import tree
 from query.parse.rewriting import nodes
 
@@ -20,7 +20,7 @@ class RefusedFunction(Unsupported):
     """
 
     def __init__(self, function: str, place: str = "", written: Container[str] = ()) -> None:
-        super().__init__("0A000", f"{_name(function, written)}{place} is not supported")
+        super().__init__("0A000", f"{_name(function, written)}{place} is not supported", hint=POSTGRES_HINT)
         self._function, self._place = function, place
 
     def as_written(self, statement: object) -> RefusedFunction:

@@ -37,6 +37,11 @@ _NO_NODE_MODULE = re.compile(rf"^Error(?: \[\w+\])?: Cannot find (?:module|packa
 _PORT_TAKEN = re.compile(r"Address already in use|EADDRINUSE|Connection in use")
 _DISK_FULL = re.compile(r"No space left on device|ENOSPC")
 _BIND_REFUSED = re.compile(rf"^{WRONG_PORT}(\d+)")
+_UNSUPPORTED_SQL = re.compile(
+    r'`database: \{engine: postgres\}`|\b0A000\b|extension "[\w-]+" is not available'
+    r"|(?:NotSupported\w*|\berror|\bERROR|\bpq)\W*: .* is not supported$"
+)
+_EXTENSION_DENIED = re.compile(r'permission denied to create extension \\?"([a-z0-9_-]{1,40})\\?"')
 _RUNS_NODE = re.compile(r"\b(?:node|npm|npx|yarn|pnpm)\b")
 _RUNTIMES = frozenset(("node", "npm", "npx", "yarn", "pnpm", "java", "ruby", "php", "perl", "go", "deno", "bun"))
 
@@ -122,6 +127,26 @@ def explain_status(path: str, status: int, host: str) -> Cause | None:
     if status == 400:
         return Cause(f"{asked}; allow the host {host} (Django: ALLOWED_HOSTS)", True, explained=True)
     return None
+
+
+def advise_on_database(owner: str, lines: Sequence[str], *, is_managed: bool) -> str:
+    """Name the way past an SQL error in a failed release's output, or return "". Many drivers omit an error's hint.
+
+    Args:
+        owner: The app whose database the release uses.
+        is_managed: That database is on the managed PostgreSQL server, and not in the built-in engine.
+    """
+    if is_managed:
+        name = _find(_EXTENSION_DENIED, lines)
+        keys = f"`database: {{engine: postgres, extensions: [{name}]}}`"
+        return f"only the mesh can create the extension {name}; set {keys} in the app.yaml of {owner}" if name else ""
+    if _find(_UNSUPPORTED_SQL, lines) is None:
+        return ""
+    return (
+        "the app seems to need SQL that the built-in engine lacks; to give it PostgreSQL, run "
+        f"`freecloud db move {owner} --to postgres` and deploy again (a new app can start with "
+        "`database: {engine: postgres}`)"
+    )
 
 
 def _other_port(port: str) -> str:

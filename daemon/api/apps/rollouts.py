@@ -28,7 +28,7 @@ from daemon.web.answers import Emit
 from mesh.errors import ConflictError, FreecloudError, MissingError
 from mesh.http.remote_urls import urls_from_elsewhere
 from mesh.names import NodeId
-from scheduler.agent.diagnosis import OUT_OF_MEMORY
+from scheduler.agent.diagnosis import OUT_OF_MEMORY, advise_on_database
 from scheduler.agent.start_record import problem_of
 from scheduler.manifest.manifest import decode_manifest
 from scheduler.planning.model import is_preparing
@@ -189,6 +189,14 @@ class _Rollout:
             return await log_tail(self._services, run.node, self._name, run.run_id, SEARCHED_LINES)
         return await failure_log(self._services, list(self._tried.values()))
 
+    def _database_advice(self, log: Sequence[LogLine]) -> list[str]:
+        owner, engine = self._manifest.database_app, self._manifest.engine
+        if not owner or engine not in ("", "postgres"):
+            return []
+        is_managed = bool(engine) or self._services.ledger.state.postgres.database_of(owner) is not None
+        advice = advise_on_database(owner, [line.text for line in log], is_managed=is_managed)
+        return [advice] if advice else []
+
     async def _try_front_page(self, urls: list[str]) -> list[str]:
         from daemon.api.apps.front_page import front_page_warning
 
@@ -227,6 +235,7 @@ class _Rollout:
         if _UNEXPLAINED.search(why) and (error := error_line(log)) and error[-40:] not in why:
             why += f"; last error: {error}"
         warnings = [*_pending_warnings(services, app.name), *uses_warnings(services, self._manifest)]
+        warnings += self._database_advice(log)
         if app.current != release:
             is_held = self._release_run() is not None and not self._tried
             kept = f"release {app.current} keeps serving" if is_held else f"rolled back to release {app.current}"

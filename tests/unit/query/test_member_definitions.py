@@ -9,8 +9,7 @@ import trio
 
 from query.catalog.definitions import CATALOG, NEWER_KIND, EnumType
 from query.defining.enums import LABELS_MAX
-from query.errors import SqlError
-from query.parse.functions import ATTACH_HINT
+from query.errors import POSTGRES_HINT, SqlError
 from query.parse.statement import split
 from query.session.session import SqlSession
 from query.store.catalog import FIRST_OBJECTS
@@ -64,7 +63,7 @@ async def test_unsupported_definitions_are_refused_by_name(tmp_path: Path) -> No
     }.items():
         with pytest.raises(SqlError, match=name) as raised:
             await say(session, text)
-        assert (raised.value.sqlstate, raised.value.hint) == ("0A000", ATTACH_HINT), text
+        assert (raised.value.sqlstate, raised.value.hint) == ("0A000", POSTGRES_HINT), text
 
 
 async def test_readers_see_the_old_rows_until_a_refresh_commits(tmp_path: Path) -> None:

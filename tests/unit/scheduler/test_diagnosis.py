@@ -10,7 +10,15 @@ from consensus.ledger.records import Assignment, Release
 from gossip.record import ReplicaHealth, ReplicaReport
 from mesh.errors import FailedError, MissingError
 from mesh.names import NodeId
-from scheduler.agent.diagnosis import Cause, explain_error, explain_exit, explain_no_connection, explain_status
+from query.errors import POSTGRES_HINT
+from scheduler.agent.diagnosis import (
+    Cause,
+    advise_on_database,
+    explain_error,
+    explain_exit,
+    explain_no_connection,
+    explain_status,
+)
 from scheduler.agent.replica_plan import plan_of
 from scheduler.agent.start_record import DETAIL_CHARACTERS_MAX, STUCK_S, IdleTimer, StartRecord, problem_of
 from scheduler.manifest.manifest import Manifest, encode_manifest
@@ -146,3 +154,29 @@ def test_only_an_idle_run_that_repeats_a_problem_is_stuck() -> None:
     assert [idle.observe(now, "404", 1.0 + now / 100) for now in (0, 2, 60)] == [0, 2, 60]
     assert max(busy.observe(now, "404", now * 0.25) for now in range(60)) < STUCK_S
     assert max(changing.observe(now, ("404", "")[now // 3 % 2], 1.0) for now in range(60)) < STUCK_S
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "django.db.utils.NotSupportedError: a column of type tsvector is not supported",
+        "error: LISTEN is not supported",
+        "  code: '0A000',",
+        "pq: a partitioned table is not supported",
+        'asyncpg.exceptions.FeatureNotSupportedError: extension "vector" is not available',
+        f"HINT:  {POSTGRES_HINT}",
+    ],
+)
+def test_a_refusal_of_the_built_in_engine_names_the_move(line):
+    assert "`freecloud db move shop --to postgres`" in advise_on_database("shop", [line, "bye"], is_managed=False)
+    assert advise_on_database("shop", [line], is_managed=True) == ""
+
+
+def test_other_unsupported_things_get_no_advice_about_the_database():
+    lines = ["RuntimeError: Python 3.8 is not supported", "Error: this platform is not supported"]
+    assert advise_on_database("shop", lines, is_managed=False) == ""
+
+
+def test_a_denied_extension_names_the_key_that_enables_it():
+    lines = ['psycopg.errors.InsufficientPrivilege: permission denied to create extension "vector"']
+    assert "extensions: [vector]" in advise_on_database("shop", lines, is_managed=True)

@@ -14,7 +14,18 @@ class PostgresMember(TypedDict):
     node: str  # Name of its node
     role: MemberRole  # Place in the chain
     state: MemberState  # `waiting`: a primary that admits no clients yet, or a copy that receives no WAL
+    lag_bytes: int | None  # WAL of the primary that it has yet to replay; null for the primary, or if unknown
+    version: str | None  # Version of its running process
     problem: str | None  # Its last failure, until it has recovered
+
+
+class PostgresKeptCopy(TypedDict):
+    """A former copy that a forced recovery kept, because it may hold commits that were given up."""
+
+    id: str  # Its id, for `freecloud db postgres discard`
+    node: str  # Name of its node
+    since: str  # When it left the server (ISO 8601)
+    path: str | None  # Its data directory on that node; null if the node does not answer
 
 
 class PostgresStatus(TypedDict):
@@ -24,3 +35,21 @@ class PostgresStatus(TypedDict):
     epoch: int  # Raised whenever the primary or the standby changes
     in_sync: bool  # Whether the primary has confirmed this epoch, which a failover requires
     members: list[PostgresMember]  # The primary first
+    guarantee: str  # One sentence on what clients can rely on now
+    writable: bool  # Whether commits succeed now
+    can_fail_over: bool  # Whether writes would resume automatically after the loss of any one node
+    connections: int  # Client sessions on the primary
+    max_connections: int  # Limit for these
+    databases: list[str]  # Names of its databases
+    changed_at: str  # When the primary or the standby last changed (ISO 8601)
+    reason: str  # Why
+    kept_copies: list[PostgresKeptCopy]  # Former copies that only a user deletes
+    warnings: list[str]  # What is wrong, the most serious first
+
+
+class PostgresProgress(TypedDict):
+    """One progress line of an operation on the server."""
+
+    text: str  # What it waits for; in the last line, the result
+    done: bool  # True in the last line
+    notices: list[str]  # What the user should know or do, one sentence each

@@ -12,10 +12,10 @@ from consensus.timing import TIMINGS
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
 from daemon.postgres.programs import Programs
-from daemon.postgres.service import GET_REPORT, GetReport
+from daemon.postgres.service import GET_REPORT, GetReport, no_server
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.dataclass import dataclass
-from mesh.errors import FreecloudError, MissingError
+from mesh.errors import FreecloudError
 from mesh.names import NodeId
 from scheduler.postgres.model import Report
 from storage.objects.service import Files
@@ -48,8 +48,7 @@ class PostgresContext:
 
     def require_server(self) -> Server:
         if (server := self.server) is None:
-            hint = "deploy an app with `database: {engine: postgres}`, or run `freecloud db postgres create NAME`"
-            raise MissingError("this mesh has no PostgreSQL server", hint=hint, code="postgres.no-server")
+            raise no_server()
         return server
 
     async def read_barrier(self) -> None:

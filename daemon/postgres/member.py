@@ -48,7 +48,8 @@ class MemberDriver:
     def report(self) -> Report:
         report = Report(self.member.id, self._state, problem=self._problem)
         if (running := self.running) is not None:
-            report = replace(running.report(), is_current=self._started_with == self._wanted())
+            is_loaded = (server := self._context.server) is not None and running.settings == server.settings
+            report = replace(running.report(), is_current=is_loaded and self._started_with == self._wanted())
             report = report if running.has_answered else replace(report, problem=self._problem)
         if self._stale and not self._is_primary():
             return replace(report, state=State.BROKEN, problem=self._stale)

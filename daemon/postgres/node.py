@@ -21,6 +21,7 @@ from daemon.postgres.postmaster import LOG_FILE_BYTES, LOG_FILES, LOG_LINE_BYTES
 from daemon.postgres.programs import MAJOR, Programs
 from daemon.postgres.router import Router
 from daemon.postgres.running_member import RunningMember
+from daemon.postgres.watch import Watch
 from daemon.secrets.sealed_secrets import SealedSecrets
 from mesh.backoff import Backoff
 from mesh.errors import (
@@ -49,6 +50,7 @@ class PostgresNode:
         programs = Programs(core.home.postgres, runner, channel, core.events.add)
         self.context = PostgresContext(core, programs, files, SealedSecrets(core.ledger, core.keys))
         self.router = Router(self.context, self.running)
+        self.watch = Watch(self.context)
         self.driver: MemberDriver | None = None
         log = str(programs.root / LOG_NAME)
         self._log = RotatedLog(log, file_bytes_max=LOG_FILE_BYTES, files=LOG_FILES, line_bytes_max=LOG_LINE_BYTES)
@@ -62,6 +64,7 @@ class PostgresNode:
             nursery.start_soon(self.router.run)
             nursery.start_soon(lead, self.context)
             nursery.start_soon(self._keep_tidy)
+            nursery.start_soon(self.watch.run)
             await self._follow_membership()
 
     async def stop(self) -> None:
@@ -85,6 +88,8 @@ class PostgresNode:
         return replace(
             report,
             problem=report.problem[:TEXT_CHARACTERS_MAX],
+            applied=context.core.ledger.state.applied,
+            memory_bytes=context.programs.memory_bytes,
             is_disk_full=context.core.headroom.is_disk_full(),
             unfit=self._unfit[1] if self._unfit and report.state is not State.RUNNING else "",
         )

@@ -15,7 +15,7 @@ from math import inf
 
 import trio
 
-from consensus.ledger.postgres_records import ConfirmEpoch, Member, Origin, Server
+from consensus.ledger.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
 from daemon.base.clock import deadline_in
 from daemon.postgres.barrier import Barriers, see_commit_wait
 from daemon.postgres.context import PostgresContext
@@ -84,6 +84,8 @@ class RunningMember:
         self.postmaster = postmaster
         self._startup, self._duty = startup, duty
         self._configuration = ""
+        self.settings: Settings | None = None
+        """The server's settings when its configuration was last loaded."""
         self._configuring = trio.Lock()
         self._ran_alone = not duty.standby_name
         self._epoch = 0  # for which the next member may connect
@@ -207,14 +209,15 @@ class RunningMember:
         async with self._configuring:
             duty = duty or self._duty
             machine = machine_of(self._context, self._replication)
-            text = configuration(self._context.require_server(), self._member, duty, self._startup, machine)
+            server = self._context.require_server()
+            text = configuration(server, self._member, duty, self._startup, machine)
             if text != self._configuration:
                 self._duty, self._configuration = duty, ""
                 self._ran_alone |= not duty.standby_name
                 await trio.to_thread.run_sync(self._directory.write, "postgresql.conf", text)
                 self.postmaster.reload()
                 await self._wait_for_name(duty.standby_name)
-            self._duty, self._configuration = duty, text
+            self._duty, self._configuration, self.settings = duty, text, server.settings
 
     async def _wait_for_name(self, name: str) -> None:
         while True:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from daemon.cluster.leader_wait import change_deadline
 from mesh.dataclass import dataclass
+from mesh.errors import MissingError
 from mesh.link.priorities import Priority
 from mesh.names import Role
 from mesh.rpc.server import CallType, Method
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from mesh.rpc.server import Caller, RpcServer
     from mesh.rpc.tunnel import Tunnel
     from scheduler.agent.runner import Runner
+    from scheduler.postgres.health import Health
     from storage.objects.service import Files
 
 SESSION_TUNNEL, REPLICATION_TUNNEL = "postgres-session", "postgres-replication"
@@ -32,6 +35,30 @@ class GetReport:
 GET_REPORT = Method("postgres.get-report", GetReport, Report, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
 
 
+@MESSAGES.message("postgres.inspect")
+@dataclass(frozen=True, slots=True)
+class Inspect:
+    lines: int = 0  # of the log
+
+
+@MESSAGES.message("postgres.inspection")
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """What a node has on its disk."""
+
+    root: str
+    copies: tuple[str, ...]  # the ids of its members and former members that have a data directory
+    log: bytes = b""
+
+
+INSPECT = Method("postgres.inspect", Inspect, Inspection, MESSAGES, Role.TRUSTED, Priority.CONTROL, CallType.UNARY)
+
+
+def no_server() -> MissingError:
+    hint = "deploy an app with `database: {engine: postgres}`, or run `freecloud db postgres create NAME`"
+    return MissingError("this mesh has no PostgreSQL server", hint=hint, code="postgres.no-server")
+
+
 class PostgresService:
     """Registers the RPC handlers, and creates the `PostgresNode` at first use."""
 
@@ -39,6 +66,7 @@ class PostgresService:
         self._core, self._runner, self._files, self._channel = core, runner, files, channel
         self._loaded: PostgresNode | None = None
         server.register(GET_REPORT, self._serve_report)
+        server.register(INSPECT, self._serve_inspection)
         server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, self._serve_session)
         server.register_tunnel(REPLICATION_TUNNEL, Role.TRUSTED, self._serve_replication)
 
@@ -49,6 +77,21 @@ class PostgresService:
 
             self._loaded = PostgresNode(self._core, self._runner, self._files, self._channel)
         return self._loaded
+
+    def existing(self) -> PostgresNode:
+        """Return the node, or raise MissingError without loading it if the mesh has no server."""
+        if self._core.ledger.state.postgres.server is None:
+            raise no_server()
+        return self.node
+
+    async def current(self) -> PostgresNode:
+        """Like `existing`, after catching up with the leader. It needs a quorum."""
+        await self._core.ledger.read_barrier(deadline=change_deadline(self._core))
+        return self.existing()
+
+    def health(self) -> Health | None:
+        """Return the server's state as of a few seconds ago, or None if there is no server or nothing is known yet."""
+        return None if self._loaded is None else self._loaded.watch.latest()
 
     async def run(self) -> None:
         """Wait until the mesh has a server or its remains, and then do this node's share until cancelled."""
@@ -64,6 +107,11 @@ class PostgresService:
 
     async def _serve_report(self, caller: Caller, request: GetReport) -> Report:
         return self.node.report()
+
+    async def _serve_inspection(self, caller: Caller, request: Inspect) -> Inspection:
+        from daemon.postgres.inspection import inspect_here
+
+        return await inspect_here(self.node.context, request)
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.router.serve_tunnel(header, tunnel)

@@ -2,36 +2,69 @@
 
 from __future__ import annotations
 
-from consensus.ledger.postgres_records import Member, Server
-from daemon.documents.postgres import MemberRole, MemberState, PostgresMember, PostgresStatus
-from daemon.postgres.context import PostgresContext
-from scheduler.postgres.model import Report, State
+from consensus.ledger.postgres_records import Keep, Member, Retired
+from daemon.base.clock import when
+from daemon.documents.postgres import MemberRole, MemberState, PostgresKeptCopy, PostgresMember, PostgresStatus
+from daemon.postgres.inspection import inspect_all
+from daemon.postgres.node import PostgresNode
+from scheduler.postgres.health import Health
+from scheduler.postgres.model import State
+from scheduler.postgres.settings import SETTINGS
 
 ROLES: tuple[MemberRole, ...] = ("primary", "standby", "spare")
 STATES: dict[State, MemberState] = {State.INSTALLING: "installing", State.COPYING: "copying", State.BROKEN: "broken"}
 
 
-async def read_status(context: PostgresContext) -> PostgresStatus:
-    server = context.require_server()
-    reports = await context.reports_of(member.node for member in server.members)
-    members = [_describe(context, server, member, reports.get(member.node)) for member in server.members]
-    return {"version": server.version, "epoch": server.epoch, "in_sync": server.in_sync, "members": members}
-
-
-def _describe(context: PostgresContext, server: Server, member: Member, report: Report | None) -> PostgresMember:
+async def read_status(node: PostgresNode) -> PostgresStatus:
+    health = await node.watch.read()
+    server, state = health.server, node.context.core.ledger.state.postgres
     return {
-        "node": context.name_of(member.node),
-        "role": "joining" if member == server.joiner else ROLES[server.chain.index(member)],
-        "state": _state(member, report),
-        "problem": (report and report.problem) or None,
+        "version": server.version,
+        "epoch": server.epoch,
+        "in_sync": server.in_sync,
+        "members": [_describe(health, member) for member in server.members],
+        "guarantee": health.guarantee(),
+        "writable": health.commits and not health.is_read_only,
+        "can_fail_over": health.can_fail_over,
+        "connections": health.report(server.primary).connections,
+        "max_connections": dict(server.settings).get("max_connections", SETTINGS["max_connections"].default),
+        "databases": sorted(state.databases),
+        "changed_at": when(server.changed_ms),
+        "reason": server.reason or "the server was created",
+        "kept_copies": await describe_kept(node, [each for each in state.retired if each.keep is Keep.ALWAYS]),
+        "warnings": [str(problem) for problem in health.problems()],
     }
 
 
-def _state(member: Member, report: Report | None) -> MemberState:
-    if report is None:
+async def describe_kept(node: PostgresNode, copies: list[Retired]) -> list[PostgresKeptCopy]:
+    found = await inspect_all(node.context, node.watch.reachable(each.node for each in copies))
+    return [
+        {
+            "id": each.id,
+            "node": node.context.name_of(each.node),
+            "since": when(each.since_ms),
+            "path": f"{found[each.node].root}/{each.id}/work/data" if each.node in found else None,
+        }
+        for each in copies
+    ]
+
+
+def _describe(health: Health, member: Member) -> PostgresMember:
+    server, report = health.server, health.report(member)
+    return {
+        "node": health.name(member),
+        "role": "joining" if member == server.joiner else ROLES[server.chain.index(member)],
+        "state": _state(health, member),
+        "lag_bytes": health.lag_bytes(member),
+        "version": report.version or None,
+        "problem": report.problem or ("its disk is full" if report.is_disk_full else None),
+    }
+
+
+def _state(health: Health, member: Member) -> MemberState:
+    report = health.report(member)
+    if member.node not in health.reports:
         return "unreachable"
-    if report.member != member.id:
-        return "starting"
     if report.state is not State.RUNNING:
         return STATES.get(report.state, "starting")
     return "serving" if report.is_serving else "streaming" if report.is_streaming else "waiting"

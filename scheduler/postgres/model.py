@@ -46,6 +46,8 @@ class Report:
     connections: int = 0
     version: str = ""
     is_current: bool = False  # it runs with the packages and settings in the cluster state
+    applied: int = 0  # the index of that state
+    memory_bytes: int = 0  # that PostgreSQL may use on this node
     is_disk_full: bool = False
     problem: str = ""  # its last failure, until it has recovered
     unfit: str = ""  # why this node cannot run a member at all

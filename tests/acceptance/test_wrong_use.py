@@ -27,7 +27,11 @@ from tests.providers.double import NO_PROVIDERS
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "whereami" / "app.yaml"
 NARROW = 60
 PARSERS = list(all_parsers())
-LEAVES = [(words, parser) for words, parser in PARSERS if not verbs_of(parser) or words == ("db", "shards")]
+LEAVES = [
+    (words, parser)
+    for words, parser in PARSERS
+    if not verbs_of(parser) or words in (("db", "shards"), ("db", "postgres"))
+]
 
 NEEDS_NO_DAEMON = {"init", "up", "join", "service", "doctor", "demo", "version", "completion"}
 """The only commands that do something without a daemon; each of them is tried by itself below or in another file."""

@@ -1,0 +1,81 @@
+"""Moves the primary of the managed server to another node at a user's request, without losing a commit."""
+
+from __future__ import annotations
+
+from consensus.ledger.postgres_records import ChangeChain, Member, Step
+from daemon.postgres.context import STATUS_HINT
+from daemon.postgres.leader import take_step
+from daemon.postgres.node import PostgresNode
+from daemon.postgres.progress import Say, Work, until_confirmed, wait_for
+from mesh.errors import ConflictError, RefusedError
+from mesh.names import NodeId
+from scheduler.postgres.health import Health
+from scheduler.postgres.model import Standing
+
+WHAT = "cannot switch over"
+REASON = "a user asked for a switchover"
+SWAP_S = 120.0
+
+
+async def prepare_switchover(node: PostgresNode, to: NodeId | None, *, may_pause: bool) -> Work:
+    """Check that the standby, or the member on this node, can become the primary."""
+    context = node.context
+    await context.read_barrier()
+    before = await node.watch.read()
+    server, target = before.server, _choose(before, to)
+    name = before.name(target)
+    if target != server.primary and not before.streams(server.spare) and not may_pause:
+        raise RefusedError(
+            f"a switchover to {name} pauses writes until the data has been copied to another node",
+            why="there is no spare to become the standby, and the old primary's copy cannot be reused",
+            hint="pass --yes to go ahead",
+            code="postgres.would-pause",
+        )
+
+    def until_standby(health: Health) -> str:
+        if health.server.chain[:2] != (server.primary, target):
+            raise ConflictError(WHAT, why=f"the members changed, because {health.server.reason}", hint=STATUS_HINT)
+        is_ready = not until_confirmed(health) and (health.streams(health.server.spare) or may_pause)
+        return "" if is_ready else f"making the spare on {name} the standby"
+
+    async def work(say: Say) -> list[str]:
+        if target == server.primary:
+            return [f"the primary is already on {name}"]
+        revision = server.revision
+        if target == server.spare:
+            await take_step(context, ChangeChain(server.id, revision, Step.SWAP, target, REASON))
+            revision = (await wait_for(node, say, until_standby, SWAP_S)).server.revision
+        await say(f"promoting the standby on {name}")
+        await take_step(context, ChangeChain(server.id, revision, Step.PROMOTE, target, REASON))
+        after = await wait_for(node, say, until_confirmed)
+        notices = [] if after.can_fail_over else ["there is no failover until a new spare has been copied"]
+        return [f"the primary is now on {after.name(after.server.primary)}", *(notices if server.spare else ())]
+
+    return work
+
+
+def _choose(health: Health, to: NodeId | None) -> Member:
+    server = health.server
+    target = server.standby if to is None else server.member_on(to)
+    if target == server.primary:
+        return server.primary
+    if target is None and to is not None and server.standby is not None:
+        choices = " or ".join(map(health.name, server.chain[1:]))
+        raise RefusedError(WHAT, why="that node has no copy", hint=f"choose {choices}", code="postgres.no-standby")
+    if target is None or server.standby is None:
+        why = "the server has no standby"
+    elif not health.is_serving:
+        why = health.trouble(server.primary)
+    elif target == server.joiner:
+        why = f"the copy to {health.name(target)} is not complete"
+    elif stalled := [each for each in (server.standby, target) if not health.streams(each)]:
+        why = health.trouble(stalled[0])
+    elif not server.in_sync:
+        why = "the primary has not confirmed its standby yet"
+    elif health.hosts[target.node].standing is not Standing.STAYING:
+        why = f"{health.name(target)} is draining"
+    elif health.report(target).is_disk_full:
+        why = f"the disk of {health.name(target)} is full"
+    else:
+        return target
+    raise RefusedError(WHAT, why=why, hint=STATUS_HINT, code="postgres.no-standby")

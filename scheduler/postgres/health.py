@@ -1,0 +1,226 @@
+"""Explains the state of the managed server to users: what it guarantees now, and what is wrong with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from consensus.ledger.ledger_postgres import CHAIN_MAX
+from consensus.ledger.postgres_records import Member, Origin, Server
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from scheduler.postgres.model import Host, Report, Standing, State
+
+DOWN, NO_STANDBY, LAG = "postgres-down", "postgres-standby", "postgres-lag"
+FAILING, DISK_FULL, ARCHIVE = "postgres-member", "postgres-disk-full", "postgres-archive"
+"""The codes of the alerts."""
+
+LAG_BYTES_MAX = 128 << 20
+
+ROLES = ("primary", "standby", "spare")
+
+SEE_STATUS = "see `freecloud db postgres status`"
+RECOVER = "`freecloud db postgres recover`"
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A warning in `status`, which opens an alert if it lasts."""
+
+    code: str
+    subject: str
+    summary: str
+    hint: str
+    is_critical: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.summary}; {self.hint}"
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """The server as one node sees it."""
+
+    server: Server
+    hosts: Mapping[NodeId, Host]
+    reports: Mapping[NodeId, Report]  # of the nodes that answer
+    has_quorum: bool = True
+
+    def name(self, member: Member) -> str:
+        return self.hosts[member.node].name
+
+    def role(self, member: Member) -> str:
+        return "new copy" if member == self.server.joiner else ROLES[self.server.chain.index(member)]
+
+    def report(self, member: Member | None) -> Report:
+        """Return a member's report, or an empty one if its node is silent or has not started it."""
+        report = None if member is None else self.reports.get(member.node)
+        return report if member is not None and report is not None and report.member == member.id else Report()
+
+    def is_up(self, member: Member | None) -> bool:
+        return self.report(member).state is State.RUNNING
+
+    def streams(self, member: Member | None) -> bool:
+        return self.is_up(member) and self.report(member).is_streaming
+
+    def lag_bytes(self, member: Member) -> int | None:
+        """Return how much of the primary's WAL a member has yet to replay, if that is known."""
+        primary = self.server.primary
+        if member == primary or not (self.is_up(member) and self.is_up(primary)):
+            return None
+        return max(0, self.report(primary).position - self.report(member).replayed)
+
+    def others(self, node: NodeId, *standings: Standing) -> list[NodeId]:
+        """List the nodes besides this one that have a copy or could take one, and that have one of these standings."""
+        return [
+            each
+            for each, host in self.hosts.items()
+            if each != node and host.standing in standings
+            if self.server.member_on(each) or (host.is_durable and not self.reports.get(each, Report()).unfit)
+        ]
+
+    @property
+    def possible_copies(self) -> int:
+        return min(CHAIN_MAX, 1 + len(self.others(self.server.primary.node, Standing.STAYING, Standing.STOPPING)))
+
+    @property
+    def is_serving(self) -> bool:
+        return self.report(self.server.primary).is_serving
+
+    @property
+    def commits(self) -> bool:
+        """Whether a commit returns without waiting for a member to come back."""
+        return self.is_serving and (self.server.is_alone or self.streams(self.server.standby))
+
+    @property
+    def is_read_only(self) -> bool:
+        return self.report(self.server.primary).is_disk_full
+
+    @property
+    def can_fail_over(self) -> bool:
+        """Whether writes would resume by themselves within seconds if the primary were lost."""
+        return self.commits and self.server.in_sync and self.streams(self.server.spare) and self.has_quorum
+
+    @property
+    def is_failing_over(self) -> bool:
+        """Whether the leader is about to promote the standby."""
+        server = self.server
+        return self.has_quorum and server.in_sync and self.is_up(server.standby) and not self.is_up(server.primary)
+
+    def trouble(self, member: Member) -> str:
+        """Describe a member that does not work, as in "the standby on n2 does not answer"."""
+        verbs = {State.INSTALLING: "is being installed", State.COPYING: "is being created", State.BROKEN: "is broken"}
+        report = self.report(member)
+        if member.node not in self.reports:
+            verb = "does not answer"
+        elif report.state is State.RUNNING:
+            verb = "admits no clients yet" if member == self.server.primary else "is not streaming"
+        elif report.problem and report.state is not State.BROKEN:
+            verb = "cannot start"
+        else:
+            verb = verbs.get(report.state, "is starting")
+        return f"the {self.role(member)} on {self.name(member)} {verb}"
+
+    def guarantee(self) -> str:
+        """Say in one sentence what a client can rely on now."""
+        server = self.server
+        if problem := self._outage() or self._full_disk(server.primary):
+            return str(problem)
+        if server.standby is None:
+            cure = "add two nodes for automatic failover" if self.possible_copies == 1 else "a standby is being added"
+            return f"there is a single copy, on {self.name(server.primary)}, which is lost if its disk fails; {cure}"
+        both = f"every commit is on {self.name(server.primary)} and {self.name(server.standby)}"
+        if self.can_fail_over:
+            return f"{both}, and failover is automatic if any one node fails"
+        if not self.has_quorum:
+            return f"{both}, but there is no failover until the mesh has a quorum"
+        if not server.in_sync:
+            return f"{both}, but there is no failover until the primary has confirmed its standby"
+        why = "add a third node for that" if self.possible_copies < CHAIN_MAX else self._why_no_spare()
+        return f"{both}, but writes wait while either is down, and there is no failover: {why}"
+
+    def notice(self) -> str:
+        """Summarize the server in a few words for `freecloud status`."""
+        server = self.server
+        if not self.commits:
+            state = "writes are waiting" if self.is_up(server.primary) else "unavailable"
+        elif server.standby is None:
+            state = "a single copy, no failover"
+        else:
+            state = "automatic failover" if self.can_fail_over else "two copies, no failover"
+        return f"{server.version}, primary on {self.name(server.primary)}, {state}"
+
+    def problems(self) -> list[Problem]:
+        """List what is wrong, the most serious first. Too few nodes for a failover are not a problem."""
+        found = [self._outage(), *map(self._full_disk, self.server.members), self._missing_copy()]
+        return [*filter(None, found), *self._member_problems()]
+
+    def _outage(self) -> Problem | None:
+        server, primary = self.server, self.server.primary
+        if self.commits:
+            return None
+        if self.is_up(primary) and not server.is_alone and not self.streams(server.standby):
+            cause = "it has no standby" if server.standby is None else self.trouble(server.standby)
+            return Problem(DOWN, "writes", f"writes to PostgreSQL are waiting, because {cause}", self._cure(), True)
+        if not self.has_quorum:
+            hint = "the mesh needs a quorum to start or replace it; see `freecloud status`"
+        elif self.is_failing_over and server.standby is not None:
+            hint = f"the standby on {self.name(server.standby)} takes over unless it returns within seconds"
+        elif primary.node not in self.reports:
+            hint = f"start {self.name(primary)}, or if it is lost, see {RECOVER}"
+        elif problem := self.report(primary).problem:
+            hint = f"{problem}; see `freecloud db postgres logs`, and if it cannot be repaired, {RECOVER}"
+        else:
+            hint = "new connections wait for it"
+        return Problem(DOWN, "primary", f"PostgreSQL is unavailable, because {self.trouble(primary)}", hint, True)
+
+    def _cure(self) -> str:
+        """Say how waiting writes will resume."""
+        server = self.server
+        if self.has_quorum and server.spare is not None and self.is_up(server.spare):
+            return f"the spare on {self.name(server.spare)} takes its place within seconds"
+        if self.has_quorum and server.joiner is not None:
+            return f"they resume when the copy to {self.name(server.joiner)} is complete"
+        repair = (
+            "start or add another node" if server.standby is None else f"start or repair {self.name(server.standby)}"
+        )
+        if not self.has_quorum:
+            return f"{repair}, or if it is lost, run `freecloud recover`"
+        return f"{repair}, or go on with a single copy by {RECOVER}"
+
+    def _full_disk(self, member: Member) -> Problem | None:
+        if not self.reports.get(member.node, Report()).is_disk_full:
+            return None
+        name, hint = self.name(member), f"free some space on {self.name(member)}"
+        if member == self.server.primary:
+            summary = f"PostgreSQL is read-only, because the disk of {name} is full"
+            return Problem(DISK_FULL, name, summary, hint, True)
+        return Problem(DISK_FULL, name, f"the disk of PostgreSQL's {self.role(member)} on {name} is full", hint)
+
+    def _missing_copy(self) -> Problem | None:
+        server, hint = self.server, f"{SEE_STATUS}; start the missing node, or drain it if it will not return"
+        if not self.commits or server.origin is not Origin.EXISTING:
+            return None
+        if server.joiner is not None and server.joiner.node in self.reports:
+            hint = SEE_STATUS
+        if server.standby is None and self.possible_copies > 1:
+            cause = self.trouble(server.joiner) if server.joiner else "no other node is ready for a copy"
+            return Problem(NO_STANDBY, "standby", f"PostgreSQL has a single copy, because {cause}", hint)
+        if server.standby is not None and self.possible_copies == CHAIN_MAX and not self.streams(server.spare):
+            return Problem(NO_STANDBY, "spare", f"PostgreSQL cannot fail over, because {self._why_no_spare()}", hint)
+        return None
+
+    def _why_no_spare(self) -> str:
+        third = self.server.spare or self.server.joiner
+        if third is not None and third == self.server.joiner and self.is_up(third):
+            return f"the new copy on {self.name(third)} is catching up"
+        return self.trouble(third) if third else "no third node is ready for a copy"
+
+    def _member_problems(self) -> Iterator[Problem]:
+        for member in self.server.members:
+            name, report = self.name(member), self.report(member)
+            who, hint = f"PostgreSQL's {self.role(member)} on {name}", f"see `freecloud db postgres logs --on {name}`"
+            if report.problem and (self.is_serving or member != self.server.primary):
+                yield Problem(FAILING, name, f"{who} is failing: {report.problem}", hint)
+            elif member != self.server.joiner and (self.lag_bytes(member) or 0) > LAG_BYTES_MAX:
+                summary = f"{who} is more than {LAG_BYTES_MAX >> 20} MiB behind the primary"
+                yield Problem(LAG, name, summary, f"check the disk, CPU and network of {name}")

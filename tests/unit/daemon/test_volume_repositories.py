@@ -14,6 +14,7 @@ import trio
 from daemon.apps.volumes import repositories as module
 from daemon.apps.volumes import rest_server
 from daemon.apps.volumes.repositories import BUCKET, Repositories
+from daemon.cluster import system_objects
 from mesh.errors import (
     ConflictError,
     DamagedError,
@@ -67,7 +68,7 @@ async def post(client, folder, content):
 
 
 async def test_files_are_stored_listed_read_in_ranges_and_deleted(store, monkeypatch):
-    monkeypatch.setattr(module, "KEYS_MAX", 2)
+    monkeypatch.setattr(system_objects, "KEYS_MAX", 2)
     contents = [PACK, b"a", b"bb", b"ccc", b""]
     async with store.client() as client:
         assert not store.served.exists
@@ -230,7 +231,7 @@ async def test_deleting_a_repository_leaves_the_others(store):
 
 
 async def test_uploads_are_read_back_and_expire_unless_kept(store, monkeypatch):
-    monkeypatch.setattr(module, "READ_BYTES", 30_000)
+    monkeypatch.setattr(system_objects, "READ_BYTES", 30_000)
     repositories = store.repositories
     await repositories.delete_old_uploads(())
     old, kept, deleted = [await repositories.put_upload(streamed(PACK)) for _ in range(3)]

@@ -46,7 +46,7 @@ from scheduler.planning.one_offs import is_held, release_status
 from scheduler.planning.reconcile import reconcile
 from scheduler.planning.scaling import replicas_after, replicas_at_first, scale_notice
 from scheduler.planning.spread import crowded
-from scheduler.shared_databases import check_removable, check_shared_database
+from scheduler.shared_databases import check_binding, check_removable, check_shared_database
 
 if TYPE_CHECKING:
     from scheduler.manifest.drafts import Draft
@@ -136,6 +136,7 @@ class Scheduler:
         manifest = replace(draft.manifest, packages=replace(draft.manifest.packages, lock_id=lock_id))
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
         self._check(manifest)
+        check_binding(self._ledger.state, manifest)
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
         if not self._store.has(bundle):
@@ -245,6 +246,7 @@ class Scheduler:
                 code="app.unreleased",
             )
         check_shared_database(self._ledger.state, manifest)
+        check_binding(self._ledger.state, manifest)
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         wished = replace(
             known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"

@@ -5,14 +5,18 @@ The other app must own a database, and must outlive the apps that use it.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from consensus.ledger.records import App, ReleaseState
 from mesh.errors import MissingError, RefusedError
-from scheduler.manifest.manifest import DATABASE, ENGINE, Manifest, decode_manifest
+from scheduler.manifest.manifest import DATABASE, ENGINE, POSTGRES, Manifest, decode_manifest
 
 if TYPE_CHECKING:
     from consensus.ledger.ledger_state import LedgerState
+
+BUILT_IN = "freecloud"
+"""The built-in engine's database, in which each app has a schema."""
 
 
 def check_shared_database(state: LedgerState, manifest: Manifest) -> None:
@@ -21,6 +25,7 @@ def check_shared_database(state: LedgerState, manifest: Manifest) -> None:
     Raises:
         MissingError: That app does not exist, or has no database of its own.
     """
+    check_engine_owner(state, manifest.name, manifest.engine)
     if manifest.engine and ENGINE + manifest.engine not in state.secrets:  # a deploy creates it, a rollback does not
         what, hint = f"{manifest.name} cannot use the engine {manifest.engine}", "attach it, and deploy the app again"
         raise MissingError(what, why="it was detached", hint=hint)
@@ -31,6 +36,7 @@ def check_shared_database(state: LedgerState, manifest: Manifest) -> None:
     owner = state.apps.get(name)
     if owner is None:
         hint = f"deploy {name} with `database: true` first, or check `database` in app.yaml"
+        hint = "for PostgreSQL, write `database: {engine: postgres}`" if name in (POSTGRES, "postgresql") else hint
         raise MissingError(what, why=f"app {name!r} not found", hint=hint)
     shared = decode_manifest(state.releases[name, owner.current].manifest)
     if shared.engine:
@@ -59,16 +65,65 @@ def check_removable(state: LedgerState, name: str) -> None:
         )
 
 
+def check_engine_owner(state: LedgerState, app: str, engine: str) -> None:
+    """Raise RefusedError if an app names another app's database on the managed server as its engine."""
+    database = state.postgres.databases.get(engine)
+    if database is not None and database.app not in ("", app):
+        why, hint = f"it is the database of {database.app}", f"to share it, write `database: {database.app}`"
+        raise RefusedError(f"{app} cannot use the engine {engine}", why=why, hint=hint, code="postgres.not-owner")
+
+
+def check_binding(state: LedgerState, manifest: Manifest) -> None:
+    """Raise MissingError if a release that asks for PostgreSQL would get the built-in engine."""
+    if manifest.wants_postgres and state.postgres.database_of(manifest.name) is None:
+        what, hint = f"{manifest.name} cannot use PostgreSQL", "deploy the app again to get a new, empty one"
+        raise MissingError(what, why="its database was dropped", hint=hint)
+
+
+def bound_database(state: LedgerState, secrets: Sequence[str]) -> str:
+    """Return the managed database that a release with these secrets gets through a binding; "" if it gets none."""
+    if any(name.startswith(ENGINE) for name in secrets):
+        return ""
+    owner = next((name.removeprefix(DATABASE) for name in secrets if name.startswith(DATABASE)), "")
+    database = state.postgres.database_of(owner)
+    return "" if database is None else database.name
+
+
+def database_name(state: LedgerState, manifest: Manifest) -> str:
+    """Return the database in a release's DATABASE_URL; "" if it has none."""
+    if not manifest.database_app:
+        return ""
+    return manifest.engine or bound_database(state, manifest.secrets) or BUILT_IN
+
+
 def engine_warnings(state: LedgerState, manifest: Manifest) -> list[str]:
     """Warn if deploying this manifest points an app at another database than its current release uses."""
-    app = state.apps.get(manifest.name)
-    if app is None or not manifest.database_app:
-        return []
+    app, new, warnings = state.apps.get(manifest.name), database_name(state, manifest), []
+    if manifest.has_database and not manifest.wants_postgres and bound_database(state, manifest.secrets):
+        warnings.append(
+            f"{manifest.name} keeps its PostgreSQL database; write `database: {{engine: postgres}}` to say so"
+        )
+    if app is None or not new:
+        return warnings
     current = decode_manifest(state.releases[app.name, app.current].manifest)
-    if not current.database_app or current.engine == manifest.engine:
-        return []
-    old, new = (each.engine or "freecloud" for each in (current, manifest))
-    return [f"{app.name} now uses the database {new}, but its data stays in {old}; see `freecloud db backup`"]
+    if (old := database_name(state, current)) not in ("", new):
+        warnings.append(
+            f"{app.name} now uses the database {new}, but its data stays in {old}; see `freecloud db backup`"
+        )
+    return warnings
+
+
+def databases_in_use(state: LedgerState, app: str) -> set[str]:
+    """Return the databases that an app's replicas may have in DATABASE_URL."""
+    running = {(app, each.release) for each in state.assignments.values() if each.app == app} & state.releases.keys()
+    manifests = [decode_manifest(state.releases[key].manifest) for key in running]
+    manifests += _in_use(state, state.apps[app]) if app in state.apps else []
+    return {database_name(state, manifest) for manifest in manifests} - {""}
+
+
+def apps_on_database(state: LedgerState, name: str) -> list[str]:
+    """List the apps whose DATABASE_URL names this database, as their engine or through a binding."""
+    return [app for app in sorted(state.apps) if name in databases_in_use(state, app)]
 
 
 def apps_on_engine(state: LedgerState, engine: str) -> list[str]:

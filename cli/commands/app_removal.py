@@ -77,7 +77,10 @@ def _changes(effects: RemovalEffects) -> Iterator[tuple[str, str, str]]:
     ):
         if names:
             yield verb, past, f"{noun}{'s' * (len(names) > 1)} {', '.join(names)}"
-    if role := effects["database_role"]:
+    if database := effects.get("postgres_database"):
+        kept = f"the PostgreSQL database {database} stays until `freecloud db postgres drop {database}`"
+        yield "revoke", "revoked", f"its database password; {kept}"
+    elif role := effects["database_role"]:
         yield "revoke", "revoked", f"its database password; the tables in schema {role} stay"
     for bucket in effects["buckets"]:
         yield "revoke", "revoked", f"its access key; the files in bucket {bucket} stay"

@@ -18,7 +18,9 @@ from consensus.ledger.postgres_records import (
     LEVEL,
     PART,
     POSTGRES,
+    BeginDatabase,
     ChangeChain,
+    ChangeDatabase,
     Configure,
     ConfirmEpoch,
     CreateServer,
@@ -60,6 +62,9 @@ class PostgresState:
         self.server: Server | None = None
         self._databases: dict[str, Database] = {}
         self.databases: Mapping[str, Database] = MappingProxyType(self._databases)
+        self._unfinished: dict[str, bool] = {}
+        self.unfinished: Mapping[str, bool] = MappingProxyType(self._unfinished)
+        """The databases that are being created (False) or dropped (True). They are not among `databases`."""
         self.retired: tuple[Retired, ...] = ()
         self.dead_archives: tuple[str, ...] = ()
         """The ids of removed servers, until their archives are deleted."""
@@ -84,7 +89,7 @@ class PostgresState:
             case DiscardCopies() | Deleted():
                 return self._tidy(change, context)
             case DropDatabase():
-                return done() if self._databases.pop(change.name, None) else missing(f"no database {change.name}")
+                return self._drop_database(change.name)
         server = self.server
         if server is None or getattr(change, "server", server.id) != server.id:
             return conflict(WHAT, "it was removed meanwhile")
@@ -101,6 +106,10 @@ class PostgresState:
                 return self._configure(server, change)
             case RemoveServer():
                 return self._remove(server, context)
+            case BeginDatabase():
+                return self._begin_database(change)
+            case ChangeDatabase():
+                return self._change_database(change, context)
             case PutDatabase():
                 return self._put_database(change.database, context)
         return refused("unreadable", "this entry about PostgreSQL cannot be read")
@@ -198,8 +207,8 @@ class PostgresState:
         return done()
 
     def _remove(self, server: Server, context: Context) -> Result:
-        if self._databases:
-            return conflict("cannot remove the PostgreSQL server", f"it has the database {min(self._databases)}")
+        if names := (*self._databases, *self._unfinished):
+            return conflict("cannot remove the PostgreSQL server", f"it has the database {min(names)}")
         self.retired = tuple(replace(each, keep=Keep.NO) for each in self.retired)
         self._retire(server.members, Keep.NO, context)
         self.server, self.dead_archives = None, (*self.dead_archives, server.id)[-RETIRED_MAX:]
@@ -217,15 +226,48 @@ class PostgresState:
             self.dead_archives = tuple(each for each in self.dead_archives if each not in change.archives)
         return done()
 
+    def _begin_database(self, change: BeginDatabase) -> Result:
+        name = change.name
+        if not re.fullmatch(NAME, name):
+            return usage("invalid PostgreSQL database")
+        if not change.is_drop and (name in self._databases or self._unfinished.get(name)):
+            return conflict(f"cannot create the database {name}", "it was changed meanwhile")
+        if refusal := self._refuse_another(name):
+            return refusal
+        self._databases.pop(name, None)
+        self._unfinished[name] = change.is_drop
+        return done()
+
+    def _change_database(self, change: ChangeDatabase, context: Context) -> Result:
+        if (known := self._databases.get(change.name)) is None:
+            return missing(f"no database {change.name}")
+        if change.app and known.app not in ("", change.app):
+            return conflict(f"cannot give the database {known.name} to {change.app}", f"it belongs to {known.app}")
+        extensions = tuple(sorted({*known.extensions, *change.extensions}))
+        return self._put_database(replace(known, app=change.app or known.app, extensions=extensions), context)
+
+    def _drop_database(self, name: str) -> Result:
+        if self._databases.pop(name, None) is None and self._unfinished.pop(name, None) is None:
+            return missing(f"no database {name}")
+        return done()
+
+    def _refuse_another(self, name: str) -> Refused | None:
+        if len({name, *self._databases, *self._unfinished}) <= DATABASES_MAX:
+            return None
+        hint = "remove one with `freecloud db postgres drop`"
+        return refused("limit.postgres", f"the PostgreSQL server has {DATABASES_MAX} databases", hint=hint)
+
     def _put_database(self, database: Database, context: Context) -> Result:
         known, names = self._databases.get(database.name), (database.name, database.app or "a", *database.extensions)
         if len(database.extensions) > EXTENSIONS_MAX or not all(re.fullmatch(NAME, name) for name in names):
             return usage("invalid PostgreSQL database")
-        if known is None and len(self._databases) >= DATABASES_MAX:
-            hint = "remove one with `freecloud db postgres drop`"
-            return refused("limit.postgres", f"the PostgreSQL server has {DATABASES_MAX} databases", hint=hint)
+        if self._unfinished.get(database.name):
+            return conflict(f"cannot create the database {database.name}", "it is being dropped")
+        if refusal := self._refuse_another(database.name):
+            return refusal
         if (other := self.database_of(database.app)) is not None and other.name != database.name:
             return conflict(f"cannot give the database {database.name} to {database.app}", f"it has {other.name}")
+        self._unfinished.pop(database.name, None)
         self._databases[database.name] = replace(database, created_ms=known.created_ms if known else context.time_ms)
         return done()
 
@@ -247,6 +289,7 @@ class PostgresState:
     def snapshot(self, at: int) -> bytes:
         databases = tuple(self._databases[name] for name in sorted(self._databases))
         state = PostgresSnapshot(self.server, databases, self.retired, self.dead_archives)
+        state = replace(state, unfinished=tuple(sorted(self._unfinished.items())))
         return b"" if state == PostgresSnapshot() else POSTGRES.encode(state)
 
     def check(self, payload: bytes) -> None:
@@ -254,6 +297,8 @@ class PostgresState:
 
     def restore(self, payload: bytes) -> None:
         state = _read(payload)
+        self._unfinished.clear()
+        self._unfinished.update(state.unfinished)
         self._databases.clear()
         self._databases.update({each.name: each for each in state.databases})
         self.server, self.retired, self.dead_archives = state.server, state.retired, state.dead_archives

@@ -205,6 +205,26 @@ class Deleted:
     archives: tuple[str, ...] = ()
 
 
+@POSTGRES.message("postgres.begin-database")
+@dataclass(frozen=True, slots=True)
+class BeginDatabase:
+    """Lists a database as unfinished, until `PutDatabase` or `DropDatabase`."""
+
+    server: str
+    name: str
+    is_drop: bool
+
+
+@POSTGRES.message("postgres.change-database")
+@dataclass(frozen=True, slots=True)
+class ChangeDatabase:
+    """Binds an app to a database that has none, or adds to its extensions."""
+
+    name: str
+    app: str = ""
+    extensions: tuple[str, ...] = ()
+
+
 @POSTGRES.message("postgres.put-database")
 @dataclass(frozen=True, slots=True)
 class PutDatabase:
@@ -225,6 +245,7 @@ class PostgresSnapshot:
     databases: tuple[Database, ...] = ()
     retired: tuple[Retired, ...] = ()
     dead_archives: tuple[str, ...] = ()
+    unfinished: tuple[tuple[str, bool], ...] = ()
 
 
 PostgresChange = (
@@ -236,6 +257,8 @@ PostgresChange = (
     | RemoveServer
     | DiscardCopies
     | Deleted
+    | BeginDatabase
+    | ChangeDatabase
     | PutDatabase
     | DropDatabase
 )

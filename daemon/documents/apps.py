@@ -375,6 +375,7 @@ class RemovalEffects(TypedDict):
     domains: list[str]  # Custom domains that are freed; their certificates are deleted
     cron_jobs: list[str]  # Names of the cron jobs that end
     database_role: str | None  # Role whose password is revoked; its schema of the same name stays
+    postgres_database: NotRequired[str]  # Its database on the managed server, which stays; absent if it has none
     buckets: list[str]  # Buckets for which the app's access key is revoked; their files stay
     volumes: NotRequired[list[str]]  # Names of its volumes, which stay with their snapshots; absent on an older node
 

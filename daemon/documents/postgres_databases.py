@@ -2,11 +2,35 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 
 class PostgresDatabase(TypedDict):
     """A database on the managed server."""
 
     name: str  # Name in the mesh and on the server
-    app: str | None  # The app whose DATABASE_URL names it
+    state: Literal["ready", "creating", "dropping"]  # If that command was interrupted, repeat it
+    app: str | None  # The app that it belongs to, which may have been removed
+    used_by: list[str]  # The apps whose DATABASE_URL names it
+    extensions: list[str]  # Those that app.yaml or `create` asked for; the app may have created others
+    size_bytes: int | None  # Null if the server did not answer
+
+
+class PostgresDatabases(TypedDict):
+    """The databases on the managed server."""
+
+    databases: list[PostgresDatabase]  # By name; empty if the mesh has no server
+    warnings: list[str]  # Why the sizes are missing
+
+
+class PostgresDatabaseCreated(PostgresDatabase):
+    """A database after `create`."""
+
+    created: bool  # False if it existed already
+
+
+class PostgresDatabaseDropped(TypedDict):
+    """A database that was deleted."""
+
+    name: str  # Its name
+    done: bool  # False in a dry run

@@ -1,56 +1,250 @@
-"""Creates the databases of the managed server.
+"""Creates and drops the databases of the managed server, enables their extensions, and binds them to apps.
 
-A database exists in three places: on the server with a role of its own, in the cluster state, and as an `Instance` in
-the built-in catalog, through which clients log in. Every step of a creation can be repeated.
+A database exists in three places: on the server with a role of its own, as an `Instance` in the built-in catalog,
+through which clients log in, and in the cluster state. While it is being created or dropped, the cluster state lists it
+as unfinished, and either operation can be repeated. An advisory lock on the server keeps them apart.
 """
 
 from __future__ import annotations
 
-import hmac
 import re
 import secrets
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 
 import trio
 
 from consensus.ledger.ledger_postgres import NAME
-from consensus.ledger.postgres_records import Database, PutDatabase
-from daemon.postgres.context import PostgresContext
+from consensus.ledger.postgres_records import BeginDatabase, ChangeDatabase, Database, DropDatabase, PutDatabase
+from daemon.cluster.leader_wait import change_deadline
+from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.node import PostgresNode
-from daemon.postgres.sessions import quote_name
-from daemon.sql.attaching import store_instance
+from daemon.postgres.roles import password_of, verifier_of
+from daemon.postgres.sessions import Session, quote_name
+from daemon.sql.app_databases import AppDatabases
+from daemon.sql.attaching import remove_instance, store_instance
 from daemon.sql.instances import Instances
 from daemon.sql.replica_secrets import role_of
-from mesh.errors import ConflictError, UsageError
+from mesh.errors import ConflictError, DeadlineError, FailedError, MissingError, RefusedError, UsageError
 from query.attached.address import Address
 from query.attached.instances import MANAGED
-from query.pgwire.scram import SALT_BYTES, make_verifier
+from query.errors import SqlError
+from scheduler.manifest.manifest import ENGINE
+from scheduler.postgres.extensions import SAFE_EXTENSIONS, check_extensions
+from scheduler.shared_databases import apps_on_database, apps_on_engine
+
+__all__ = [
+    "SAFE_EXTENSIONS", "bind_app", "check_name", "create_database", "drop_database", "enable_extensions", "password_of",
+    "read_sizes",
+]  # fmt: skip
 
 HOST, PORT = "postgres.invalid", 5432
 """The address in the stored URLs, which nothing connects to."""
 
+RESERVED = ("freecloud", "postgres", "template0", "template1")
 
-def password_of(context: PostgresContext, name: str) -> str:
-    """Return the password of a database's role on the server. Only the nodes know it."""
-    return hmac.new(context.password().encode(), f"role {role_of(name)}".encode(), "sha256").hexdigest()
+CHANGE_S, GRANT_S, SIZES_S = 300.0, 30.0, 10.0
+
+LIST_HINT = "see `freecloud db postgres list`"
+
+_SET_OWNER = """
+WITH changed AS (
+    UPDATE pg_extension SET extowner = (SELECT oid FROM pg_roles WHERE rolname = $1)
+    WHERE extnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $2) RETURNING oid, extowner
+)
+INSERT INTO pg_shdepend (dbid, classid, objid, objsubid, refclassid, refobjid, deptype)
+SELECT (SELECT oid FROM pg_database WHERE datname = current_database()), 'pg_extension'::regclass, oid, 0,
+    'pg_authid'::regclass, extowner, 'o'
+FROM changed RETURNING (SELECT extname FROM pg_extension WHERE oid = objid)
+"""
 
 
-async def create_database(node: PostgresNode, instances: Instances, name: str, app: str = "") -> Database:
-    """Create a database, and the server if the mesh has none."""
-    context, role = node.context, quote_name(role_of(name))
+async def check_name(context: PostgresContext, instances: Instances, name: str) -> None:
+    """Raise UsageError or ConflictError unless a database of this name exists on the server or can be created."""
     if not re.fullmatch(NAME, name):
-        raise UsageError("invalid database name")
+        why = "a name has 1 to 40 lowercase letters, digits, hyphens or underscores, and starts with a letter or digit"
+        raise UsageError("invalid database name", why=why)
+    state, what = context.core.ledger.state.postgres, f"cannot create the PostgreSQL database {name}"
+    if name in RESERVED:
+        raise UsageError(what, why="that name is reserved", hint="choose another name")
+    known = (await instances.read()).get(name)
+    similar = [other for other in (*state.databases, *state.unfinished) if role_of(other) == role_of(name)]
+    if known is None and instances.has_database(name):
+        why = "the built-in engine has a database of that name"
+    elif known is not None and known[1].role != MANAGED:
+        why = "an attached database has that name"
+    elif similar and name not in similar:
+        why = f"its role would have the same name as that of {similar[0]}"
+    else:
+        return
+    raise ConflictError(what, why=why, hint="choose another name")
+
+
+async def create_database(
+    node: PostgresNode, instances: Instances, name: str, app: str = "", extensions: Iterable[str] = ()
+) -> Database:
+    """Create a database, and the server if the mesh has none. If the database exists, only add to it.
+
+    Args:
+        app: Bind this app, without granting it anything; `bind_app` does both.
+    """
+    context, wanted = node.context, check_extensions(extensions)
+    state = context.core.ledger.state.postgres
+    await context.read_barrier()
+    await check_name(context, instances, name)
     server = await node.ensure_server()
-    if name in await instances.read():
-        raise ConflictError(f"a database named {name} already exists")
-    password = password_of(context, name)
-    verifier = await trio.to_thread.run_sync(make_verifier, password, secrets.token_bytes(SALT_BYTES))
-    async with node.router.session() as session:
-        if not await session.value("SELECT 1 FROM pg_roles WHERE rolname = $1", role_of(name)):
-            await session.script(f"CREATE ROLE {role} LOGIN PASSWORD '{verifier}'")
-        if not await session.value("SELECT 1 FROM pg_database WHERE datname = $1", name):
-            await session.script(f"CREATE DATABASE {quote_name(name)} OWNER {role}")
-        await session.script(f"REVOKE ALL ON DATABASE {quote_name(name)} FROM PUBLIC")
-    await context.propose(PutDatabase(server.id, Database(name, app)))
-    address = Address(HOST, PORT, name, role_of(name), password, "disable")
-    await store_instance(context.core, instances, name, address, None, (0, None), MANAGED)
-    return context.core.ledger.state.postgres.databases[name]
+    async with _locked(node, name, "create") as session:
+        await check_name(context, instances, name)
+        if state.unfinished.get(name):
+            await _finish_drop(context, instances, session, name)
+        if name not in state.databases:
+            await context.propose(BeginDatabase(server.id, name, is_drop=False))
+        await _create_on_server(session, name, password_of(context, name))
+        await _store_login(context, instances, name)
+        if name not in state.databases:
+            await context.propose(PutDatabase(server.id, Database(name, app)))
+            context.core.events.add("postgres.database-created", f"created the PostgreSQL database {name}")
+        elif app:
+            await context.propose(ChangeDatabase(name, app=app))
+    await enable_extensions(node, name, wanted)
+    return _require(context, name)
+
+
+async def _create_on_server(session: Session, name: str, password: str) -> None:
+    role, database = quote_name(role_of(name)), quote_name(name)
+    await session.script("REVOKE ALL ON DATABASE postgres, template1 FROM PUBLIC")
+    if not await session.value("SELECT 1 FROM pg_roles WHERE rolname = $1", role_of(name)):
+        await session.script(f"CREATE ROLE {role} LOGIN PASSWORD '{verifier_of(password)}'")
+    if not await session.value("SELECT 1 FROM pg_database WHERE datname = $1", name):
+        await session.script(f"CREATE DATABASE {database} OWNER {role} TEMPLATE template0 ALLOW_CONNECTIONS false")
+    await session.script(
+        f"REVOKE ALL ON DATABASE {database} FROM PUBLIC; GRANT ALL ON DATABASE {database} TO {role};"
+        f"ALTER DATABASE {database} ALLOW_CONNECTIONS true CONNECTION LIMIT -1"
+    )
+
+
+async def _store_login(context: PostgresContext, instances: Instances, name: str) -> None:
+    address = Address(HOST, PORT, name, role_of(name), password_of(context, name), "disable")
+    known = (await instances.read()).get(name)
+    has_url = known is not None and known[1].secret in context.core.ledger.state.secrets
+    if known is None or not has_url or context.secrets.plain(known[1].secret) != address.url().encode():
+        await store_instance(context.core, instances, name, address, None, known or (0, None), MANAGED)
+
+
+async def enable_extensions(node: PostgresNode, name: str, extensions: Iterable[str]) -> list[str]:
+    """Create extensions in a database's schema `public`. Return those that it did not have."""
+    context, wanted, created = node.context, check_extensions(extensions), []
+    if not wanted:
+        return []
+    _require(context, name)
+    async with _locked(node, name, "change"), node.router.session(name) as session:
+        for extension in wanted:
+            if not await session.value("SELECT 1 FROM pg_extension WHERE extname = $1", extension):
+                try:
+                    await _create_extension(session, role_of(name), extension)
+                except SqlError as error:
+                    raise FailedError(f"cannot create the extension {extension} in {name}", why=error.what) from error
+                created.append(extension)
+    if not set(wanted) <= set(_require(context, name).extensions):
+        await context.propose(ChangeDatabase(name, extensions=wanted))
+    return created
+
+
+async def _create_extension(session: Session, role: str, extension: str) -> None:
+    """Run an extension's script in a new schema, where it cannot pick up the role's objects, and then move it.
+
+    The result is that of a trusted extension: the role owns the extension, and so can drop it or comment on it, but
+    the superuser owns its functions. PostgreSQL has no statement for that change of owner.
+    """
+    schema = f"freecloud_{secrets.token_hex(8)}"
+    await session.script(
+        f"BEGIN; CREATE SCHEMA IF NOT EXISTS public AUTHORIZATION {quote_name(role)}; CREATE SCHEMA {schema};"
+        f"CREATE EXTENSION {quote_name(extension)} SCHEMA {schema} CASCADE"
+    )
+    for (each,) in await session.rows(_SET_OWNER, role, schema):
+        await session.script(f"ALTER EXTENSION {quote_name(each or '')} SET SCHEMA public")
+    await session.script(f"DROP SCHEMA {schema}; COMMIT")
+
+
+async def bind_app(node: PostgresNode, app_databases: AppDatabases, name: str, app: str) -> None:
+    """Make a database the app's own. Replicas that start afterwards get it in DATABASE_URL, whatever their release."""
+    context = node.context
+    await context.read_barrier()
+    if _require(context, name).app != app:
+        check_unused_by_others(context, name, app)
+    for other in list(context.core.ledger.state.apps) if ENGINE + name in context.core.ledger.state.secrets else ():
+        await app_databases.revoke_unused(other, deadline=change_deadline(context.core, GRANT_S))
+    await app_databases.grant(app, name, deadline=change_deadline(context.core, GRANT_S))
+    await context.propose(ChangeDatabase(name, app=app))
+
+
+def check_unused_by_others(context: PostgresContext, name: str, app: str) -> None:
+    """Raise ConflictError if a database belongs to another app, or another app names it as its engine."""
+    state, what = context.core.ledger.state, f"cannot give the PostgreSQL database {name} to {app}"
+    if (database := state.postgres.databases.get(name)) is not None and database.app not in ("", app):
+        raise ConflictError(what, why=f"it belongs to {database.app}")
+    if others := [each for each in apps_on_engine(state, name) if each != app]:
+        hint = "deploy those apps with another `database` first"
+        raise ConflictError(what, why=f"it is used by {', '.join(others)}", hint=hint)
+
+
+async def drop_database(node: PostgresNode, instances: Instances, name: str) -> None:
+    """Delete a database and its role, and end its sessions. Raise RefusedError while an app uses it."""
+    context = node.context
+    await context.read_barrier()
+    check_droppable(context, name)
+    async with _locked(node, name, "drop") as session:
+        check_droppable(context, name)
+        await context.propose(BeginDatabase(context.require_server().id, name, is_drop=True))
+        await _finish_drop(context, instances, session, name)
+
+
+def check_droppable(context: PostgresContext, name: str) -> None:
+    state = context.core.ledger.state
+    if name not in state.postgres.unfinished:
+        _require(context, name)
+    if apps := apps_on_database(state, name):
+        hint = "remove those apps, or deploy them without this database"
+        why = f"it is used by {', '.join(apps)}"
+        raise RefusedError(f"cannot drop {name}", why=why, hint=hint, code="postgres.in-use")
+
+
+async def _finish_drop(context: PostgresContext, instances: Instances, session: Session, name: str) -> None:
+    known = (await instances.read()).get(name)
+    if known is not None and known[1].role == MANAGED:
+        await remove_instance(context.core, *known)
+    if await session.value("SELECT 1 FROM pg_database WHERE datname = $1 AND datistemplate", name):
+        await session.script(f"ALTER DATABASE {quote_name(name)} IS_TEMPLATE false")  # its owner can set that
+    await session.script(f"DROP DATABASE IF EXISTS {quote_name(name)} WITH (FORCE)")
+    await session.script(f"DROP ROLE IF EXISTS {quote_name(role_of(name))}")
+    await context.propose(DropDatabase(name))
+    context.core.events.add("postgres.database-dropped", f"dropped the PostgreSQL database {name}")
+
+
+async def read_sizes(node: PostgresNode) -> dict[str, int]:
+    """Return the size of each database in bytes. Raise DeadlineError if the server does not answer soon."""
+    with trio.move_on_after(SIZES_S):
+        async with node.router.session() as session:
+            rows = await session.rows("SELECT datname, pg_database_size(oid) FROM pg_database")
+            return {name: int(size) for name, size in rows if name and size}
+    raise DeadlineError("the PostgreSQL server does not answer", hint=STATUS_HINT)
+
+
+@asynccontextmanager
+async def _locked(node: PostgresNode, name: str, verb: str) -> AsyncIterator[Session]:
+    """Give a session that excludes other changes of this database, with the cluster state up to date."""
+    with trio.move_on_after(CHANGE_S):
+        async with node.router.session() as session:
+            await session.rows("SELECT pg_advisory_lock(hashtextextended($1, 0))", role_of(name))
+            await node.context.read_barrier()
+            yield session
+            return
+    hint = f"{STATUS_HINT}, and repeat the command"
+    raise DeadlineError(f"cannot {verb} the database {name}", why=f"timed out after {CHANGE_S:g} s", hint=hint)
+
+
+def _require(context: PostgresContext, name: str) -> Database:
+    if (database := context.core.ledger.state.postgres.databases.get(name)) is None:
+        shown = name if re.fullmatch(NAME, name) else "of this name"
+        raise MissingError(f"there is no PostgreSQL database {shown}", hint=LIST_HINT)
+    return database

@@ -19,6 +19,7 @@ from daemon.postgres.leader import lead
 from daemon.postgres.member import MemberDriver
 from daemon.postgres.postmaster import LOG_FILE_BYTES, LOG_FILES, LOG_LINE_BYTES, LOG_NAME
 from daemon.postgres.programs import MAJOR, Programs
+from daemon.postgres.roles import keep_roles
 from daemon.postgres.router import Router
 from daemon.postgres.running_member import RunningMember
 from daemon.postgres.watch import Watch
@@ -65,6 +66,7 @@ class PostgresNode:
             nursery.start_soon(lead, self.context)
             nursery.start_soon(self._keep_tidy)
             nursery.start_soon(self.watch.run)
+            nursery.start_soon(keep_roles, self.context, self.running)
             await self._follow_membership()
 
     async def stop(self) -> None:

@@ -3,6 +3,8 @@
 The role and the schema are both named `app_NAME`. The role owns that schema; elsewhere it has only PUBLIC's privileges
 and its own grants. Its password is generated here, stored as a mesh secret, and given only to replicas. Removing the
 app revokes the password but keeps the tables, which a later app of the same name inherits.
+
+An app that is bound to a database on the managed PostgreSQL server logs in with the same role, but gets no schema.
 """
 
 from __future__ import annotations
@@ -23,13 +25,20 @@ from daemon.sql.sql_access import OWNER
 from mesh.errors import DeadlineError, FailedError, FreecloudError, MissingError
 from query.errors import SqlError
 from scheduler.manifest.manifest import DATABASE, ENGINE
+from scheduler.shared_databases import bound_database, check_engine_owner, databases_in_use
 
 if TYPE_CHECKING:
     from daemon.sql.instances import Instances
 
 PASSWORD_BYTES = 24
 
-HAS_ROLE, NO_ROLE = "42710", "42704"
+HAS_ROLE, NO_ROLE, NO_DATABASE, NO_SCHEMA, NOT_EMPTY = "42710", "42704", "3D000", "3F000", "2BP01"
+
+COUNT_TABLES = """
+SELECT count(*) FROM pg_catalog.pg_tables
+WHERE left(schemaname, 3) <> 'pg_' AND (schemaname = $1 OR tableowner = $1)"""
+
+POSTGRES_SPELLINGS = ("postgresql", "pg", "pgsql", "psql")
 
 
 class AppDatabases:
@@ -52,34 +61,78 @@ class AppDatabases:
         Raises:
             MissingError: One is not set; it is named.
         """
-        return replica_variables(await self._sealed.open(names), self._address)
+        values = dict(await self._sealed.open(names))
+        if database := bound_database(self._ledger.state, names):
+            values[ENGINE + database] = database
+        return replica_variables(values, self._address)
 
     async def open(self, app: str, *, deadline: float) -> None:
-        """See that its role and its schema are there, and that the role has the password that replicas are given.
+        """Give an app its role, and either its schema or access to the PostgreSQL database that it is bound to.
 
         Raises:
             SqlError, UnavailableError: The database refused, or did not answer.
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
         await self._open_role(app, deadline)
-        await self._tell(f"CREATE SCHEMA IF NOT EXISTS {role_of(app)} AUTHORIZATION {role_of(app)}", deadline)
+        role, database = role_of(app), self._ledger.state.postgres.database_of(app)
+        if database is None:
+            await self._tell(f"CREATE SCHEMA IF NOT EXISTS {role} AUTHORIZATION {role}", deadline)
+        else:
+            await self._tell(f'GRANT CONNECT ON DATABASE "{database.name}" TO {role}', deadline)
+
+    async def grant(self, app: str, database: str, *, deadline: float) -> None:
+        """Give an app its role, and the CONNECT privilege on an attached or managed database."""
+        await self._open_role(app, deadline)
+        await self._tell(f'GRANT CONNECT ON DATABASE "{database}" TO {role_of(app)}', deadline)
+
+    async def revoke_unused(self, app: str, *, deadline: float) -> None:
+        """Revoke an app's access to the managed databases that it has named as its engine but no longer uses."""
+        state = self._ledger.state
+        named = {
+            name
+            for name, each in state.postgres.databases.items()
+            if ENGINE + name in state.secrets and each.app != app
+        }
+        for database in sorted(named - databases_in_use(state, app)):
+            try:
+                await self._tell(f'REVOKE CONNECT ON DATABASE "{database}" FROM {role_of(app)}', deadline)
+            except SqlError as error:
+                if error.sqlstate not in (NO_ROLE, NO_DATABASE):
+                    raise
+
+    async def count_tables(self, app: str, *, deadline: float) -> int:
+        """Count the tables in the built-in engine that are in an app's schema or belong to its role."""
+        return int((await self._tell(COUNT_TABLES, deadline, (role_of(app),)))[0]["rows"][0][0] or 0)
+
+    async def drop_empty_schema(self, app: str, *, deadline: float) -> bool:
+        """Drop an app's schema in the built-in engine if it exists and is empty. Return whether it was dropped."""
+        try:
+            await self._tell(f"DROP SCHEMA {role_of(app)}", deadline)
+        except SqlError as error:
+            if error.sqlstate not in (NO_SCHEMA, NOT_EMPTY):
+                raise
+            return False
+        return True
 
     async def open_engine(self, app: str, engine: str, instances: Instances, *, deadline: float) -> None:
-        """Give an app its role, and the CONNECT privilege on an attached database.
+        """Give an app access to the database that its manifest names as the engine.
 
         Raises:
             MissingError: No such database is attached; nothing was changed.
+            RefusedError: It is another app's database on the managed server.
         """
-        from query.attached.instances import BACKEND
+        from query.attached.instances import BACKEND, HOLDER
 
         await self._ledger.read_barrier(deadline=deadline)
         found = (await instances.read()).get(engine)
-        if found is None or found[1].role != BACKEND:
-            why = "no database of that name is attached" if found is None else "it is attached as a holder of shards"
+        check_engine_owner(self._ledger.state, app, engine)
+        if engine not in self._ledger.state.postgres.databases and (found is None or found[1].role != BACKEND):
+            is_holder = found is not None and found[1].role == HOLDER
+            why = "it is attached as a holder of shards" if is_holder else "no database of that name is attached"
             hint = "see `freecloud db instances`, and `freecloud db attach NAME --database`"
+            hint = "write `engine: postgres` for the mesh's own PostgreSQL" if engine in POSTGRES_SPELLINGS else hint
             raise MissingError(f"{app} cannot use the engine {engine}", why=why, hint=hint)
-        await self._open_role(app, deadline)
-        await self._tell(f'GRANT CONNECT ON DATABASE "{engine}" TO {role_of(app)}', deadline)
+        await self.grant(app, engine, deadline=deadline)
         if ENGINE + engine not in self._ledger.state.secrets:
             record = self._sealed.seal(ENGINE + engine, engine.encode())
             committed = await self._ledger.propose(PutSecret(record), deadline=deadline)
@@ -113,6 +166,7 @@ class AppDatabases:
             await self._ledger.read_barrier(deadline=deadline)
             if name in self._ledger.state.secrets:
                 await self._shut(app, name, deadline)
+                await self.revoke_unused(app, deadline=deadline)
         except FreecloudError as error:
             what = f"{app} was removed, but its database password may still be valid"
             hint = f"disable it with `freecloud db query 'ALTER ROLE {role_of(app)} NOLOGIN'`"
@@ -138,15 +192,16 @@ class AppDatabases:
             await self._ledger.wait_index(committed.index, deadline=deadline)
         return self._sealed.plain(name).decode()
 
-    async def _tell(self, script: str, deadline: float) -> None:
+    async def _tell(self, script: str, deadline: float, parameters: tuple[str, ...] | None = None) -> list[QueryResult]:
         from daemon.sql.queries import Query, carry_out
 
+        results: list[QueryResult] = []
+
+        async def collect(part: QueryResult) -> None:
+            results.append(part)
+            await trio.lowlevel.checkpoint()
+
         with trio.move_on_at(deadline):
-            await carry_out(self._socket, Query(script, None, OWNER, OWNER), _ignore)
-            return
+            await carry_out(self._socket, Query(script, parameters, OWNER, OWNER), collect)
+            return results
         raise DeadlineError("timed out waiting for the database", hint="see `freecloud events`")
-
-
-async def _ignore(part: QueryResult) -> None:
-    """Nobody asked for what statements like these tell."""
-    await trio.lowlevel.checkpoint()

@@ -33,7 +33,7 @@ from mesh.errors import (
     UsageError,
 )
 from query.attached.address import Address
-from query.attached.instances import BACKEND, HOLDER, Instance, change_entry
+from query.attached.instances import BACKEND, HOLDER, MANAGED, Instance, change_entry
 from query.channel.messages import INSTANCE_PREFIX
 from query.store.catalog import OWNER
 from query.store.entries import SHARDS_LEVEL, SQL, Reserve
@@ -102,7 +102,8 @@ async def store_instance(
         )
         index = await _change(core, instance, entry, instance)
         await _store_url(core, instances, instance, address, index if known is None else 0)
-    core.events.add("database.attached", f"attached {name} at {address.place} as a {role}")
+    if role != MANAGED:
+        core.events.add("database.attached", f"attached {name} at {address.place} as a {role}")
     return instance
 
 
@@ -125,6 +126,8 @@ def _check_request(core: NodeCore, name: str, size: int | None) -> None:
 async def _check_name(instances: Instances, name: str, role: str, replaces: bool) -> tuple[int, Instance | None]:
     """Return the instance that is replaced and the index of its definition, or (0, None) for a new one."""
     attached = await instances.read()
+    if name in attached and attached[name][1].role == MANAGED:
+        raise _taken(name)
     if replaces:
         if name not in attached:
             raise _not_found(name)
@@ -133,11 +136,9 @@ async def _check_name(instances: Instances, name: str, role: str, replaces: bool
         return attached[name]
     if name in attached:
         raise ConflictError(f"{name} is already attached", hint="add --replace to change its URL or size")
-    with instances.store.reading() as tables:
-        is_taken = tables.connection.execute("SELECT 1 FROM names WHERE space = 'databases' AND name = ?", (name,)).get
-    if is_taken:
+    if instances.has_database(name):
         raise _taken(name)
-    if len(attached) >= INSTANCES_MAX:
+    if sum(instance.role != MANAGED for _, instance in attached.values()) >= INSTANCES_MAX:
         raise ExhaustedError(
             f"cannot attach {name}", why=f"the limit is {INSTANCES_MAX} instances", code="limit.instances"
         )
@@ -189,6 +190,12 @@ async def detach(core: NodeCore, instances: Instances, shards: Shards, name: str
     if found is None:
         raise _not_found(name)
     entry, instance = found
+    if instance.role == MANAGED:
+        why, hint = (
+            "it is on the mesh's own PostgreSQL server",
+            f"to delete it, run `freecloud db postgres drop {name}`",
+        )
+        raise RefusedError(f"cannot detach {name}", why=why, hint=hint, code="instance.managed")
     if apps := apps_on_engine(core.ledger.state, name):
         hint = "remove those apps, or deploy them with another `database`"
         raise RefusedError(
@@ -207,11 +214,16 @@ async def detach(core: NodeCore, instances: Instances, shards: Shards, name: str
             return {"name": name, "detached": False, "shards": remaining, "warnings": []}
     with trio.CancelScope(shield=True):
         warnings = [] if cluster is None else await _erase(cluster, instance)
-        await _remove_secret(core, ENGINE + name)
-        await _remove_secret(core, instance.secret)
-        await _change(core, instance, entry, None)
+        await remove_instance(core, entry, instance)
     core.events.add("database.detached", f"detached {name}")
     return {"name": name, "detached": True, "shards": 0, "warnings": warnings}
+
+
+async def remove_instance(core: NodeCore, entry: int, instance: Instance) -> None:
+    """Remove an instance's secrets, which ends its sessions, and then its record, defined at the log index `entry`."""
+    await _remove_secret(core, ENGINE + instance.name)
+    await _remove_secret(core, instance.secret)
+    await _change(core, instance, entry, None)
 
 
 async def _count_shards(cluster: Cluster, name: str) -> int:

@@ -41,6 +41,12 @@ class Instances:
         with self.store.reading() as tables:
             return {instance.name: (entry, instance) for entry, instance in read_versions(tables.connection)}
 
+    def has_database(self, name: str) -> bool:
+        """Return whether the catalog has a database or an instance of this name. Call `read` first."""
+        with self.store.reading() as tables:
+            found = tables.connection.execute("SELECT 1 FROM names WHERE space = 'databases' AND name = ?", (name,))
+            return bool(found.get)
+
     async def send_urls(self, send: Callable[[InstanceUrl], None]) -> None:
         """Send each URL to the SQL process, and again whenever it changes, until cancelled."""
         sent: dict[str, bytes] = {}

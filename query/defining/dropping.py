@@ -5,6 +5,7 @@ Source: PostgreSQL 15, `dropcmds.c`, `tablecmds.c` (RemoveRelations), `dbcommand
 
 from __future__ import annotations
 
+from query.attached.instances import MANAGED
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import Instance, Relation, Sequence
 from query.defining.dependencies import ObjectAddress, drop
@@ -105,6 +106,9 @@ def _drop_database(draft: Draft, statement: Drop) -> None:
         draft.notice(f'database "{name}" does not exist, skipping')
         return
     draft.require_owner(found)
+    if isinstance(found, Instance) and found.role == MANAGED:
+        hint = f"Run `freecloud db postgres drop {name}`."
+        raise SqlError("42809", f'cannot drop database "{name}" because it is on the PostgreSQL server', hint=hint)
     if isinstance(found, Instance):
         hint = f"Run `freecloud db detach {name}`."
         raise SqlError("42809", f'cannot drop database "{name}" because it is an attached instance', hint=hint)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from query.attached.instances import MANAGED
 from query.catalog.catalog import PG_TEMP
 from query.catalog.definitions import (
     Column,
@@ -46,7 +47,8 @@ def rename(draft: Draft, found: Object, name: str) -> None:
             if draft.catalog.role(name) is not None:
                 raise SqlError("42710", f'role "{name}" already exists')
         case Instance():
-            raise SqlError("42809", f'cannot rename database "{found.name}" because it is an attached instance')
+            why = "on the PostgreSQL server" if found.role == MANAGED else "an attached instance"
+            raise SqlError("42809", f'cannot rename database "{found.name}" because it is {why}')
         case Database():
             if draft.catalog.database(name) is not None:
                 raise SqlError("42P04", f'database "{name}" already exists')

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from query.attached.instances import BACKEND
+from query.attached.instances import HOLDER
 from query.catalog.catalog import PG_CATALOG, constraints_of
 from query.catalog.definitions import (
     Column,
@@ -54,7 +54,7 @@ def databases(seen: CatalogContext) -> Iterator[Record]:
             "datdba": found.owner,
             "encoding": UTF8,
             "datlocprovider": "c",
-            "datallowconn": int(not isinstance(found, Instance) or found.role == BACKEND),
+            "datallowconn": int(not isinstance(found, Instance) or found.role != HOLDER),
             "datconnlimit": -1,
             "dattablespace": DEFAULT_TABLESPACE,
             "datcollate": "C.UTF-8",

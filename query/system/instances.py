@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from query.attached.instances import MANAGED
 from query.catalog.definitions import Instance
 from query.catalog.privileges import may
 from query.system.library import CatalogContext, Record, SystemTables
@@ -15,7 +16,7 @@ TABLES = SystemTables()
 def instances(seen: CatalogContext) -> Iterator[Record]:
     for name in sorted(seen.catalog.databases):
         found = seen.catalog.database(name)
-        if isinstance(found, Instance) and may(seen.catalog, seen.role, found, "c"):
+        if isinstance(found, Instance) and found.role != MANAGED and may(seen.catalog, seen.role, found, "c"):
             yield {
                 "name": name,
                 "role": found.role,

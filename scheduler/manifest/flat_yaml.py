@@ -8,17 +8,18 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping as Values
+from dataclasses import replace
 
 from mesh.errors import ManifestError, UsageError
 from scheduler.manifest.app_kinds import command_of
-from scheduler.manifest.manifest_fields import Section, nearest, pairs_of, text_of
+from scheduler.manifest.manifest_fields import Section, items_of, nearest, pairs_of, text_of
 from scheduler.manifest.manifest_reader import KEYS, TEXT_BYTES_MAX
 from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, Sequence, read_tree
 
 SECTIONS = ("env", "resources", "health", "constraints", "rollout", "restart", "autoscale", "stop", "versions", "http")
 """The keys whose entries are settings of their own."""
 
-LISTS = ("secrets", "generated_secrets", "domains", "packages", "cron", "uses", "publish")
+LISTS = ("secrets", "generated_secrets", "domains", "packages", "cron", "uses", "publish", "extensions")
 COMMANDS = ("command", "build", "release_command")
 FLAGS = ("database", "exclusive", "untrusted", "spa", "public", "sticky", "rollout.rollback")
 FIXED = {"name": "deploy the app under the new name", "source": "change it in app.yaml, and deploy"}
@@ -47,7 +48,21 @@ def flatten(text: str) -> dict[str, str]:
         else:
             is_text = isinstance(node, Scalar)
             flat[key] = text_of(node, key, bytes_max=TEXT_BYTES_MAX) if is_text else _written(node)
-    return flat
+    return flat | _split_database(top)
+
+
+def _split_database(top: Section) -> dict[str, str]:
+    """Make `database.extensions` part of the setting `extensions`, so that both spellings are one key."""
+    database = top.node_of("database")
+    if not top.has("database") or not isinstance(database, Mapping):
+        return {}
+    inner = [value for key, value in database.entries if key.text == "extensions"]
+    if not inner:
+        return {}
+    lists = [*inner, *[top.node_of("extensions")] * top.has("extensions")]
+    names = [_written(item) for each in lists for item in items_of(each, "extensions", TEXT_BYTES_MAX)]
+    rest = replace(database, entries=tuple(entry for entry in database.entries if entry[0].text != "extensions"))
+    return {"database": _written(rest), "extensions": f"[{', '.join(names)}]"}
 
 
 def unflatten(name: str, flat: Values[str, str]) -> str:
@@ -83,6 +98,7 @@ def check_key(key: str, *, may_be_section: bool = False) -> None:
         raise UsageError(f"{top} is a section", hint=f"name one of its keys, as in {top}.KEY=VALUE")
     if top not in SECTIONS and dot:
         hint = "write `database={engine: NAME}`" if top == "database" else f"set {top} as a whole"
+        hint = "write `extensions=NAME,NAME`" if key == "database.extensions" else hint
         raise UsageError(f"unknown setting {key!r}", hint=hint)
 
 

@@ -47,6 +47,9 @@ VOLUMES_LEVEL = 24
 SERVICES_LEVEL = 24
 """The feature level that adds `kind: service`, `port`, `uses` and `publish`."""
 
+POSTGRES_LEVEL = 25
+"""The feature level that adds `database: {engine: postgres}` and `extensions`."""
+
 DETECTED = re.compile(r"^# detected in project (\w+)$", re.MULTILINE)
 """The comment that `freecloud deploy` adds to a detected manifest."""
 
@@ -73,6 +76,10 @@ ENGINE = DATABASE + "engine:"
 """With an attached database's name, a secret that holds that name. A release lists it after its `DATABASE` secret."""
 
 ENGINE_NAME = r"[a-z][a-z0-9_-]{0,39}"
+APP_NAME = r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?"
+
+POSTGRES = "postgres"
+"""The engine that stands for the app's own database on the managed server."""
 
 BUCKET_KEY = "s3:app:"
 """With `APP:BUCKET`, the secret that holds an app's access key. A release lists it, like its `DATABASE` secret."""
@@ -262,9 +269,13 @@ def _add_volumes_and_network(fields: list[Any]) -> list[Any]:
     return [*fields, [], [80, [], []]]
 
 
+def _add_postgres(fields: list[Any]) -> list[Any]:
+    return [*fields, False, []]
+
+
 @MANIFEST.message(
     "app.manifest",
-    version=7,
+    version=8,
     upgrades={
         1: _add_app_kinds,
         2: _add_public_and_hosted,
@@ -272,6 +283,7 @@ def _add_volumes_and_network(fields: list[Any]) -> list[Any]:
         4: add_stop,
         5: _add_level_23,
         6: _add_volumes_and_network,
+        7: _add_postgres,
     },
 )
 @dataclass(frozen=True, slots=True)
@@ -312,6 +324,8 @@ class Manifest:
     origin: Origin = field(default=Origin(), compare=False)
     volumes: tuple[VolumeSpec, ...] = ()  # sorted by name
     network: Network = Network()
+    wants_postgres: bool = False  # a deploy binds the app to a database on the managed server; `engine` is then ""
+    extensions: tuple[str, ...] = ()  # of that database, sorted
 
     @property
     def failover_s(self) -> float:
@@ -349,8 +363,13 @@ class Manifest:
 
     @property
     def engine(self) -> str:
-        """The attached database that DATABASE_URL names; "" for the mesh's own."""
+        """The database that the manifest names for DATABASE_URL; "" for the app's own, in either engine."""
         return next((name.removeprefix(ENGINE) for name in self.secrets if name.startswith(ENGINE)), "")
+
+    @property
+    def uses_postgres(self) -> bool:
+        """Whether a deploy has work to do on the managed server."""
+        return self.wants_postgres or bool(self.extensions)
 
     @property
     def bucket(self) -> str:
@@ -397,6 +416,8 @@ def fit_to_level(manifest: Manifest, level: int) -> Manifest:
     Raises:
         UpgradeNeeded: The manifest uses a feature that some node lacks.
     """
+    postgres = {"database: {engine: postgres}": manifest.wants_postgres, "extensions": manifest.extensions}
+    _require_level(postgres, level, POSTGRES_LEVEL)
     services = {
         "kind: service": manifest.kind is AppKind.SERVICE,
         "uses": manifest.network.uses,

@@ -11,13 +11,12 @@ from dataclasses import replace
 from mesh.errors import ManifestError
 from scheduler.manifest.app_kinds import command_of, inner_path, optional_command, read_cron, read_domains, read_kind
 from scheduler.manifest.autoscale import read_autoscale
+from scheduler.manifest.database import with_database
 from scheduler.manifest.http_settings import read_http
 from scheduler.manifest.manifest import (
+    APP_NAME,
     BUCKET_NAME_RULE,
     BUCKET_VARIABLES,
-    DATABASE,
-    ENGINE,
-    ENGINE_NAME,
     STATIC,
     AppKind,
     Health,
@@ -43,7 +42,7 @@ from scheduler.manifest.network import with_network
 from scheduler.manifest.packages import read_packages
 from scheduler.manifest.stop import read_stop
 from scheduler.manifest.volumes import with_volumes
-from scheduler.manifest.yaml_nodes import Mapping, Node, Scalar, ScalarKind, describe, mistake, read_tree
+from scheduler.manifest.yaml_nodes import Node, Scalar, ScalarKind, describe, mistake, read_tree
 
 TEXT_BYTES_MAX = 64 * 1024
 """The longest text the ledger's codec takes; a real manifest has one or two KiB."""
@@ -59,16 +58,15 @@ KEYS = (
     "name", "source", "command", "runtime", "install", "env", "secrets", "database", "replicas", "resources", "health",
     "constraints", "spread", "rollout", "restart", "exclusive", "untrusted", "kind", "build", "root", "spa",
     "release_command", "cron", "domains", "public", "autoscale", "bucket", "stop", "packages", "versions", "sticky",
-    "http", "generated_secrets", "volumes", "port", "uses", "publish",
+    "http", "generated_secrets", "volumes", "port", "uses", "publish", "extensions",
 )  # fmt: skip
 
-_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+_NAME = re.compile(APP_NAME)
 _BUCKET = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 _LABEL = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._/-]{0,61}[A-Za-z0-9])?")
 _ROLLOUT_KEYS = ("max_unavailable", "max_surge", "deadline", "rollback")
 _GIVEN = ("PORT", "SECRETS_DIR")  # set by the runner
-_URL = "DATABASE_URL"  # set by it for an app that has a database
 
 
 def parse(text: str) -> Manifest:
@@ -96,7 +94,7 @@ def parse(text: str) -> Manifest:
         runtime=runtime,
         install=inner_path(top, "install", "", "requirements.txt"),
         env=env,
-        secrets=_secrets(top, env) + _database(top, name, env),
+        secrets=_secrets(top, env),
         replicas=_replicas(top, exclusive),
         resources=_resources(top),
         health=_health(top),
@@ -122,7 +120,7 @@ def parse(text: str) -> Manifest:
         http=read_http(top),
         generated_secrets=_generated_secrets(top, env),
     )
-    return _completed(top, manifest)
+    return _completed(top, with_database(top, manifest))
 
 
 def _completed(top: Section, manifest: Manifest) -> Manifest:
@@ -254,36 +252,6 @@ def _secrets(top: Section, env: Pairs, key: str = "secrets") -> tuple[str, ...]:
             raise mistake(item, f"{name} appears in both env and {key}", hint="remove one of them")
         names.append(name)
     return tuple(names)
-
-
-def _database(top: Section, name: str, env: Pairs) -> tuple[str, ...]:
-    if not top.has("database"):
-        return ()
-    node = top.node_of("database")
-    engine: tuple[str, ...] = ()
-    if isinstance(node, Scalar) and node.kind is ScalarKind.FLAG:
-        if not top.flag("database", False):
-            return ()
-        owner, line = name, "database: true"
-    elif isinstance(node, Scalar) and node.kind is not ScalarKind.NULL and _NAME.fullmatch(node.text):
-        owner, line = node.text, f"database: {node.text}"
-    elif isinstance(node, Mapping):
-        attached = _engine(Section(node, "database", ("engine",)))
-        owner, line, engine = name, f"database: {{engine: {attached}}}", (ENGINE + attached,)
-    else:
-        what = "database must be true, false or the name of another app"
-        raise mistake(node, what, why=f"got {describe(node)}", hint="for an attached database, write {engine: NAME}")
-    if _URL in dict(env) or _URL in _secrets(top, env):
-        raise mistake(node, f"`{line}` sets {_URL}", hint=f"remove {_URL} from env and secrets, or remove `{line}`")
-    return (DATABASE + owner, *engine)
-
-
-def _engine(section: Section) -> str:
-    name = section.text("engine", "")
-    if not re.fullmatch(ENGINE_NAME, name):
-        what, hint = "database.engine must be the name of an attached database", "see `freecloud db instances`"
-        raise mistake(section.node_of("engine"), what, hint=hint)
-    return name
 
 
 def _check_variable(key: Scalar, where: str) -> None:

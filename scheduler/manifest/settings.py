@@ -8,7 +8,16 @@ from __future__ import annotations
 import json
 
 from mesh.dataclass import dataclass
-from scheduler.manifest.manifest import DEFAULT_PORT, Autoscaling, CronJob, Manifest, Pairs, VolumeSpec, show_duration
+from scheduler.manifest.manifest import (
+    DEFAULT_PORT,
+    POSTGRES,
+    Autoscaling,
+    CronJob,
+    Manifest,
+    Pairs,
+    VolumeSpec,
+    show_duration,
+)
 
 VARIABLE = "env."
 """Begins the key of a variable, whose value not every caller may see."""
@@ -76,9 +85,10 @@ def _running(manifest: Manifest) -> dict[str, str]:
 
 def _attached(manifest: Manifest) -> dict[str, str]:
     database = "true" if manifest.has_database else manifest.database_app
-    network = manifest.network
+    network, engine = manifest.network, POSTGRES if manifest.wants_postgres else manifest.engine
     return {
-        "database": f"{{engine: {manifest.engine}}}" if manifest.engine else database,
+        "database": f"{{engine: {engine}}}" if engine else database,
+        "extensions": ", ".join(manifest.extensions),
         "bucket": manifest.bucket,
         "volumes": f"{{{', '.join(map(_volume, manifest.volumes))}}}" if manifest.volumes else "",
         "port": "" if network.port == DEFAULT_PORT else str(network.port),

@@ -1,4 +1,4 @@
-"""`freecloud db postgres create`: the databases of the managed server."""
+"""`freecloud db postgres create`, `list` and `drop`: the databases of the managed server."""
 
 from __future__ import annotations
 
@@ -7,25 +7,90 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, verb
+from mesh.errors import RefusedError, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.postgres_databases import PostgresDatabase
+    from daemon.documents.postgres_databases import PostgresDatabaseCreated, PostgresDatabaseDropped, PostgresDatabases
 
 PATH = "/v1/db/postgres/databases"
 
 CREATE_S = 1800.0
 """The node may first download PostgreSQL."""
 
+LIST_S, DROP_S = 60.0, 360.0
+
 
 def configure(place: Any) -> None:
-    parser = verb(place, "create", "create a database", create, "freecloud db postgres create shop")
+    summary = "create a database, or add extensions to one"
+    parser = verb(place, "create", summary, create, "freecloud db postgres create shop --extension vector")
     parser.add_argument("name", metavar="NAME", help="name of the database")
+    parser.add_argument(
+        "--extension", action="append", default=[], metavar="NAME", help="create this extension in it (repeatable)"
+    )
+    verb(place, "list", "list the databases", list_databases, "freecloud db postgres list")
+    parser = verb(place, "drop", "delete a database that no app uses", drop, "freecloud db postgres drop shop")
+    parser.add_argument("name", metavar="NAME", help="name of the database")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
 def create(options: argparse.Namespace) -> int:
-    answer: PostgresDatabase = client_of(options).post(PATH, {"name": options.name}, timeout=CREATE_S)
+    body, progress = {"name": options.name, "extensions": options.extension}, output.Progress()
+    try:
+        if not options.json:
+            progress.show("creating the database; the first one also downloads PostgreSQL")
+        answer: PostgresDatabaseCreated = client_of(options).post(PATH, body, timeout=CREATE_S)
+    finally:
+        progress.end()
+    if options.json:
+        output.result(answer)
+        return 0
+    name, extensions = answer["name"], ", ".join(answer["extensions"])
+    text = f"created the PostgreSQL database {name}" if answer["created"] else f"the PostgreSQL database {name} exists"
+    output.sentence(f"{text}, with {extensions}" if extensions else text)
+    if answer["created"]:
+        output.note(f"connect with `freecloud db shell --database {name}`")
+    return 0
+
+
+def list_databases(options: argparse.Namespace) -> int:
+    from cli.storage.paths import size  # slow to import, and other `db` commands do not need it
+
+    answer: PostgresDatabases = client_of(options).call("GET", PATH, timeout=LIST_S)
+    for warning in answer["warnings"]:
+        output.warn(warning)
+    if options.json:
+        output.result(answer)
+        return 0
+    rows = []
+    for each in answer["databases"]:
+        apps = each["used_by"] or [f"none (kept for {each['app']})" if each["app"] else "-"]
+        used = "-" if each["size_bytes"] is None else size(each["size_bytes"])
+        rows.append([each["name"], each["state"], used, ", ".join(apps), ", ".join(each["extensions"]) or "-"])
+    output.table(["name", "state", "size", "apps", "extensions"], rows, empty="no PostgreSQL databases")
+    return 0
+
+
+def drop(options: argparse.Namespace) -> int:
+    from daemon.client import segment
+
+    client, path = client_of(options), f"{PATH}/{segment(options.name)}"
+    if not options.yes:
+        client.delete(path, dry_run=1)
+        _confirm(options.name)
+    answer: PostgresDatabaseDropped = client.call("DELETE", path, timeout=DROP_S)
     if options.json:
         output.result(answer)
     else:
-        output.sentence(f"created the PostgreSQL database {answer['name']}")
+        output.sentence(f"dropped the PostgreSQL database {answer['name']}")
     return 0
+
+
+def _confirm(name: str) -> None:
+    from cli.providers import prompts
+
+    if not prompts.can_ask():
+        raise UsageError(
+            "dropping a database needs confirmation", why=f"it deletes all data in {name}", hint="add --yes"
+        )
+    if not prompts.confirm(f"Delete the PostgreSQL database {name} and all its data?", default=False):
+        raise RefusedError("nothing was changed", why="the answer was no")

@@ -35,6 +35,8 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
         "buckets": sorted(record.removeprefix(keys) for record in state.secrets if record.startswith(keys)),
         "volumes": [] if (record := state.volumes.apps.get(name)) is None else [each.name for each in record.volumes],
     }
+    if (database := state.postgres.database_of(name)) is not None:
+        effects["postgres_database"] = database.name
     preview: AppRemoved = {"name": name, "done": False, "effects": effects}
     if sites := site_documents(state, name):
         preview["sites"] = sites

@@ -15,7 +15,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.apps import DeployLine
 from daemon.web.answers import Emit
 from mesh.errors import FreecloudError
-from scheduler.manifest.manifest import Manifest, Packages, fit_to_level
+from scheduler.manifest.manifest import Manifest, Packages, decode_manifest, fit_to_level
 from scheduler.shared_databases import engine_warnings
 
 WIDEST_PLATFORM = "linux-64"
@@ -46,6 +46,22 @@ async def open_resources(services: Services, manifest: Manifest, manifest_text: 
         await store(name, {each: token_hex(32) for each in missing}, deadline=deadline)
         notices.append(f"generated a random value for {', '.join(missing)}")
     return notices
+
+
+async def revoke_unused_databases(services: Services, app: str) -> None:
+    """Revoke an app's access to its former engines after a rollout. After a failure, the next deploy retries."""
+    try:
+        await services.app_databases.revoke_unused(app, deadline=change_deadline(services))
+    except FreecloudError as error:
+        services.events.add("postgres.failed", f"cannot revoke the access of {app} to its former database: {error}")
+
+
+async def reopen_database(services: Services, app: str, release: int | None, *, deadline: float) -> None:
+    """Before a rollback, give an app back its access to the managed database that the target names as its engine."""
+    state = services.ledger.state
+    target = state.releases.get((app, state.apps[app].previous_stable if release is None else release))
+    if target is not None and (engine := decode_manifest(target.manifest).engine) in state.postgres.databases:
+        await services.app_databases.open_engine(app, engine, services.instances, deadline=deadline)
 
 
 async def lock_packages(services: Services, manifest: Manifest, emit: Emit[DeployLine], *, refresh: bool) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from daemon.api.apps.app_logs import last_words
+from daemon.api.apps.app_resources import reopen_database
 from daemon.api.apps.deploys import check_draft, volume_notices
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.restarts import follow_restart
@@ -117,6 +118,10 @@ async def plan_app(call: Call) -> Plan:
         from daemon.files.s3.apps import plan_bucket
 
         steps = await plan_bucket(services, services.files, draft.manifest)
+    if draft.manifest.uses_postgres:
+        from daemon.api.apps.app_postgres import plan_postgres
+
+        steps += plan_postgres(services.ledger.state, draft.manifest)
     plan = await services.scheduler.plan(draft.text, deadline=deadline)
     planned: list[Step] = [{"sign": step.sign, "text": step.text} for step in plan.steps]
     changed: list[Step] = [{"sign": "~", "text": change["text"]} for change in changes]
@@ -159,6 +164,7 @@ async def rollback_app(call: Call) -> RolledBack:
     deadline = change_deadline(call.services)
     await app_secrets_of(call.services).promote(name, deadline=deadline)
     releases, before = dict(state.releases), app_summary(call.services, name)["release"]
+    await reopen_database(call.services, name, wanted.get("to"), deadline=deadline)
     release = await call.services.scheduler.rollback(name, wanted.get("to"), deadline=deadline)
     changes = rollback_changes(releases[name, before], releases[name, release], call.principal)
     answer: RolledBack = {"name": name, "release": release, "changes": changes}

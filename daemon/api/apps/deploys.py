@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from daemon.api.apps.app_resources import lock_packages, open_resources
+from daemon.api.apps.app_resources import lock_packages, open_resources, revoke_unused_databases
 from daemon.api.apps.domains import check_domains
 from daemon.api.apps.rollouts import deploy_line, follow
 from daemon.api.apps.secrets import app_secrets_of, secret_conflicts
@@ -79,13 +79,17 @@ async def change_settings(call: Call) -> Lines[DeployLine]:
 
 
 async def check_draft(call: Call, draft: Draft) -> None:
-    """Refuse a release with a domain of another app, or with a bucket that the caller may not give it."""
+    """Refuse a release with a domain of another app, or with a database or a bucket that it cannot have."""
     try:
         await check_domains(call.services, draft.manifest, draft.text)
     except ManifestError as error:
         if draft.text == draft.written:
             raise
         raise UsageError(error.what, hint=error.hint, code=error.stable_code) from error  # the user has no such file
+    if draft.manifest.uses_postgres:
+        from daemon.api.apps.app_postgres import check_postgres
+
+        await check_postgres(call.services, draft.manifest)
     if draft.manifest.bucket:
         from daemon.files.s3.apps import check_bucket
 
@@ -127,6 +131,10 @@ async def _release(
         source = await _source(services, draft, bundle, emit)
         if not attempt and name in services.ledger.state.volumes.apps:
             await _save_volumes(services, name, emit)
+        if draft.manifest.uses_postgres:
+            from daemon.api.apps.app_postgres import open_postgres
+
+            await open_postgres(services, draft.manifest, emit)
         deadline = change_deadline(services, DEPLOY_ENTRY_TIMEOUT_S)
         notices += await open_resources(services, draft.manifest, draft.text, deadline=deadline)
         try:
@@ -142,6 +150,7 @@ async def _release(
     line["changes"] = changes
     await emit(line)
     await follow_release(call, name, deployed.release, emit)
+    await revoke_unused_databases(services, name)
 
 
 def volume_notices(services: Services, draft: Draft) -> list[str]:

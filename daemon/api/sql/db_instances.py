@@ -22,9 +22,10 @@ PATH = "/v1/db/instances"
 
 async def list_instances(call: Call) -> DbInstances:
     from daemon.sql.attaching import describe
+    from query.attached.instances import MANAGED
 
-    found = await call.services.instances.read()
-    return {"instances": [describe(call.services, instance) for _, instance in found.values()]}
+    found = (await call.services.instances.read()).values()
+    return {"instances": [describe(call.services, instance) for _, instance in found if instance.role != MANAGED]}
 
 
 async def attach_instance(call: Call) -> InstanceAttached:

@@ -2,23 +2,99 @@
 
 from __future__ import annotations
 
+from consensus.ledger.ledger_state import LedgerState
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
-from daemon.documents.postgres_databases import PostgresDatabase
+from daemon.api.services import Services
+from daemon.cluster.leader_wait import change_deadline
+from daemon.documents.postgres_databases import (
+    PostgresDatabase,
+    PostgresDatabaseCreated,
+    PostgresDatabaseDropped,
+    PostgresDatabases,
+)
 from daemon.web.validation import schema
+from mesh.errors import FreecloudError
+from scheduler.shared_databases import apps_on_database
 
-CREATE = schema(("name",), name="string")
+CREATE = schema(("name",), name="string", extensions="string[]")
 PATH = "/v1/db/postgres/databases"
 
 
-async def create(call: Call) -> PostgresDatabase:
+async def list_databases(call: Call) -> PostgresDatabases:
+    services, state = call.services, call.services.ledger.state
+    if services.ledger.leader is not None:  # the list needs no quorum
+        await services.ledger.read_barrier(deadline=change_deadline(services))
+    sizes, warnings = await _sizes(services)
+    names = sorted((*state.postgres.databases, *state.postgres.unfinished))
+    return {"databases": [_describe(state, name, sizes) for name in names], "warnings": warnings}
+
+
+async def create(call: Call) -> PostgresDatabaseCreated:
     from daemon.postgres.databases import create_database
 
-    wanted = await json_of(call, CREATE)
-    database = await create_database(call.services.postgres.node, call.services.instances, wanted["name"])
-    return {"name": database.name, "app": database.app or None}
+    wanted, services = await json_of(call, CREATE), call.services
+    name, state = wanted["name"], services.ledger.state
+    await services.ledger.read_barrier(deadline=change_deadline(services))
+    is_new = name not in state.postgres.databases
+    await create_database(services.postgres.node, services.instances, name, extensions=wanted.get("extensions") or ())
+    return {**_describe(state, name, (await _sizes(services))[0]), "created": is_new}
+
+
+async def drop(call: Call) -> PostgresDatabaseDropped:
+    from daemon.postgres.databases import check_droppable, drop_database
+
+    name, node = call.path("name"), call.services.postgres.node
+    if call.is_set("dry_run"):
+        await node.context.read_barrier()
+        check_droppable(node.context, name)
+    else:
+        await drop_database(node, call.services.instances, name)
+    return {"name": name, "done": not call.is_set("dry_run")}
+
+
+async def _sizes(services: Services) -> tuple[dict[str, int], list[str]]:
+    if not services.ledger.state.postgres.databases:
+        return {}, []
+    from daemon.postgres.databases import read_sizes
+
+    try:
+        return await read_sizes(services.postgres.node), []
+    except FreecloudError as error:
+        return {}, [f"cannot read the sizes: {error}"]
+
+
+def _describe(state: LedgerState, name: str, sizes: dict[str, int]) -> PostgresDatabase:
+    database = state.postgres.databases.get(name)
+    return {
+        "name": name,
+        "state": "ready" if database else "dropping" if state.postgres.unfinished.get(name, True) else "creating",
+        "app": database.app or None if database else None,
+        "used_by": apps_on_database(state, name),
+        "extensions": list(database.extensions) if database else [],
+        "size_bytes": sizes.get(name),
+    }
 
 
 OPERATIONS = (
-    Operation("POST", PATH, "admin", "Create a PostgreSQL database", create, PostgresDatabase, CREATE, adds=True),
+    Operation("GET", PATH, "read", "List the PostgreSQL databases", list_databases, PostgresDatabases),
+    Operation(
+        "POST",
+        PATH,
+        "admin",
+        "Create a PostgreSQL database, or add extensions to an existing one",
+        create,
+        PostgresDatabaseCreated,
+        CREATE,
+        adds=True,
+    ),
+    Operation(
+        "DELETE",
+        PATH + "/{name}",
+        "admin",
+        "Delete a PostgreSQL database that no app uses",
+        drop,
+        PostgresDatabaseDropped,
+        query=schema((), dry_run="boolean"),
+    ),
 )

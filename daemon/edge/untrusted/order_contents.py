@@ -19,6 +19,7 @@ from scheduler.agent.assignments import plan_in
 from scheduler.manifest.app_secrets import is_batch
 from scheduler.manifest.manifest import (
     AUTOSCALE_LEVEL,
+    ENGINE,
     PACKAGES_LEVEL,
     STOP_LEVEL,
     Http,
@@ -28,6 +29,7 @@ from scheduler.manifest.manifest import (
 )
 from scheduler.planning.eviction import has_only_failed
 from scheduler.planning.trust import may_run
+from scheduler.shared_databases import bound_database
 
 
 def permitted_replicas(state: LedgerState, node_id: NodeId) -> Iterator[tuple[Assignment, Manifest]]:
@@ -49,13 +51,18 @@ def orders_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], byt
     Raises:
         MissingError: This node has no key for one of the secrets yet.
     """
-    plans, private = [], []
+    plans, private, bound = [], [], {}
     for assignment, manifest in permitted_replicas(state, node_id):
         plan = plan_in(state, assignment)
-        plans.append(plan if manifest.hosted and node_id in state.hosted else replace(plan, secrets=()))
+        if not (manifest.hosted and node_id in state.hosted):
+            plan = replace(plan, secrets=())
+        elif database := bound_database(state, plan.secrets):  # sent as an engine, which older nodes also understand
+            plan = replace(plan, secrets=(*plan.secrets, ENGINE + database))
+            bound[ENGINE + database] = database.encode()
+        plans.append(plan)
         if not manifest.public:
             private.append(assignment.replica_id)
-    secrets = []
+    secrets = sorted(each for each in bound.items() if each[0] not in state.secrets)
     for name in sorted({name for plan in plans for name in plan.secrets if name in state.secrets or is_batch(name)}):
         with suppress(DamagedError):
             secrets.append((name, decrypt(name)))

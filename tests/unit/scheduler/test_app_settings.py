@@ -55,6 +55,8 @@ OTHERS = (
     "name: web\nruntime: static\nroot: dist\nspa: true\nuntrusted: hosted\n",
     WEB + "kind: worker\nexclusive: true\ndatabase: shop\n",
     WEB + "untrusted: true\n",
+    WEB + "database: {engine: postgres, extensions: [vector, uuid-ossp]}\n",
+    WEB + "database: {engine: postgres, extensions: [vector]}\nextensions: [bloom]\n",
     WEB
     + "kind: service\nport: 6379\nuses: {db: shop}\npublish: {16379: 6379}\nvolumes: {a: {file: a, failover: 5m}}\n",
 )

@@ -1,0 +1,91 @@
+"""Reads the manifest's `database` and `extensions`."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from mesh.errors import UsageError
+from scheduler.manifest.manifest import APP_NAME, DATABASE, ENGINE, ENGINE_NAME, POSTGRES, Manifest
+from scheduler.manifest.manifest_fields import Section, items_of, text_of
+from scheduler.manifest.yaml_nodes import Mapping, Scalar, ScalarKind, describe, mistake
+from scheduler.postgres.extensions import check_extensions
+
+EXTENSIONS = "extensions"
+EXTENSIONS_MAX = 64
+
+_URL = "DATABASE_URL"
+
+
+def with_database(top: Section, manifest: Manifest) -> Manifest:
+    """Add the database's secrets and extensions to a manifest."""
+    node = top.node_of("database")
+    section = Section(node, "database", ("engine", EXTENSIONS)) if top.has("database") and _is_mapping(top) else None
+    engine = "" if section is None else _engine(section)
+    owner = manifest.name if engine else _owner(top, manifest.name)
+    if owner and (_URL in dict(manifest.env) or _URL in manifest.secrets):
+        line = f"database: {{engine: {engine}}}" if engine else f"database: {'true' if _is_flag(top) else owner}"
+        raise mistake(node, f"`{line}` sets {_URL}", hint=f"remove {_URL} from env and secrets, or remove `{line}`")
+    attached = "" if engine == POSTGRES else engine
+    extensions: set[str] = set()
+    for place in (top, section):
+        if place is not None and (named := _extensions(place)):
+            _check_own_database(place, manifest.name, owner, attached)
+            extensions |= named
+    secrets = (*manifest.secrets, *[DATABASE + owner] * bool(owner), *[ENGINE + attached] * bool(attached))
+    return replace(manifest, secrets=secrets, wants_postgres=engine == POSTGRES, extensions=tuple(sorted(extensions)))
+
+
+def _is_mapping(top: Section) -> bool:
+    return isinstance(top.node_of("database"), Mapping)
+
+
+def _is_flag(top: Section) -> bool:
+    node = top.node_of("database")
+    return isinstance(node, Scalar) and node.kind is ScalarKind.FLAG
+
+
+def _owner(top: Section, name: str) -> str:
+    """Return the app whose role this app uses, or "" if it has no database."""
+    node = top.node_of("database")
+    if not top.has("database") or _is_flag(top):
+        return name if top.flag("database", False) else ""
+    if isinstance(node, Scalar) and node.kind is not ScalarKind.NULL and re.fullmatch(APP_NAME, node.text):
+        return node.text
+    hint = "for PostgreSQL, write {engine: postgres}; for an attached database, write {engine: NAME}"
+    what = "database must be true, false or the name of another app"
+    raise mistake(node, what, why=f"got {describe(node)}", hint=hint)
+
+
+def _engine(section: Section) -> str:
+    name = section.text("engine", "")
+    if not re.fullmatch(ENGINE_NAME, name):
+        what = "database.engine must be the name of an attached database, or postgres"
+        raise mistake(section.node_of("engine"), what, hint="see `freecloud db instances`")
+    return name
+
+
+def _extensions(place: Section) -> set[str]:
+    names: set[str] = set()
+    for item in items_of(place.node_of(EXTENSIONS), EXTENSIONS, EXTENSIONS_MAX) if place.has(EXTENSIONS) else ():
+        name = text_of(item, EXTENSIONS)
+        try:
+            names.update(check_extensions([name]))
+        except UsageError as error:
+            raise mistake(item, error.what, hint=error.hint) from error
+    return names
+
+
+def _check_own_database(place: Section, name: str, owner: str, attached: str) -> None:
+    """Refuse extensions for a database that cannot be the app's own on the managed server."""
+    if attached:
+        hint = (
+            f"create them in {attached} itself, for example with `freecloud db postgres create {attached} --extension`"
+        )
+    elif owner not in ("", name):
+        hint = f"list them in the app.yaml of {owner}"
+    elif not owner:
+        hint = "add that line, or remove `extensions`"
+    else:
+        return
+    raise mistake(place.node_of(EXTENSIONS), "extensions needs `database: {engine: postgres}`", hint=hint)

@@ -1,0 +1,238 @@
+"""Apps and users get databases of their own on the managed server, and the `db` commands work on them."""
+
+import json
+import textwrap
+
+import psycopg
+import pytest
+
+from mesh.errors import FreecloudError
+from tests.e2e.cluster import wait_until
+from tests.e2e.managed_postgres import PATH, connect, wait_for_copies
+
+DATABASES = f"{PATH}/databases"
+POSTGRES = "database: {engine: postgres}\n"
+
+APP = """
+    import os
+    from http.server import BaseHTTPRequestHandler, HTTPServer
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(os.environ["DATABASE_URL"].encode())
+
+    HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def node(mesh):
+    """A node that does not have the primary."""
+    return wait_for_copies(mesh, 3)[1]
+
+
+@pytest.fixture
+def deploy(node, tmp_path):
+    """Deploy an app that answers with its DATABASE_URL. It is removed after the test."""
+    names = []
+
+    def run(name, more, *flags, status=0):
+        names.append(name)
+        (tmp_path / "app.py").write_text(textwrap.dedent(APP))
+        settings = "health: {interval: 200ms}\nresources: {cpu: 0.05, memory: 64Mi}\n"
+        (tmp_path / "app.yaml").write_text(f"name: '{name}'\ncommand: exec python3 app.py\n{settings}{more}")
+        done = node.run("deploy", str(tmp_path), *flags)
+        assert done.status == status, done.err
+        return done.out + done.err
+
+    yield run
+    for name in reversed(dict.fromkeys(names)):
+        if name in {each["name"] for each in node.client.get("/v1/apps")["apps"]}:
+            node.client.delete(f"/v1/apps/{name}")
+
+
+def url_of(node, app):
+    def answer():
+        status, _, body = node.get(app)
+        return body.decode() if status == 200 else None
+
+    return wait_until(f"{app} answers", answer)
+
+
+def listed(node):
+    return {each["name"]: each for each in node.client.get(DATABASES)["databases"]}
+
+
+def run(node, *words, status=0, stdin=""):
+    done = node.run(*words, stdin=stdin)
+    assert done.status == status, done.err
+    return done.out + done.err
+
+
+def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
+    assert "created the PostgreSQL database 2-shop" in deploy("2-shop", POSTGRES + "extensions: [vector]\n")
+    url = url_of(node, "2-shop")
+    with psycopg.connect(url, autocommit=True) as app:
+        assert app.execute("SELECT current_user, current_database()").fetchone() == ("app_2_shop", "2-shop")
+        app.execute("CREATE EXTENSION IF NOT EXISTS vector; COMMENT ON EXTENSION vector IS 'as in a dump'")
+        app.execute("CREATE EXTENSION pg_trgm; CREATE TABLE items (v vector(2)); INSERT INTO items VALUES ('[3,4]')")
+        assert app.execute("SELECT v <-> '[0,0]' FROM items").fetchone() == (5.0,)
+        for statement in (
+            "CREATE EXTENSION dblink",
+            "CREATE EXTENSION postgres_fdw",
+            "COPY items TO PROGRAM 'true'",
+            "SELECT lo_import('PG_VERSION')",
+            "SET ROLE app_first",
+            "SET ROLE postgres",
+            "CREATE DATABASE more",
+            "CREATE ROLE more",
+            "ALTER FUNCTION l2_distance(vector, vector) CALLED ON NULL INPUT",
+        ):
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                app.execute(statement)
+        others = "SELECT datname FROM pg_database WHERE datallowconn AND has_database_privilege(oid, 'CONNECT')"
+        assert app.execute(others).fetchall() == [("2-shop",)]
+    with pytest.raises(psycopg.OperationalError, match="permission denied for database"):
+        psycopg.connect(url, dbname="first")
+    with pytest.raises(FreecloudError, match="it is used by 2-shop"):
+        node.client.delete(f"{DATABASES}/2-shop")
+
+    assert node.client.delete("/v1/apps/2-shop")["effects"]["postgres_database"] == "2-shop"
+    with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
+        psycopg.connect(url)
+    with connect(node, "2-shop") as session:
+        assert session.execute("SELECT count(*) FROM items").fetchone() == (1,)
+        assert "dropped" in run(node, "db", "postgres", "drop", "2-shop", "--yes")
+        with pytest.raises(psycopg.OperationalError):
+            session.execute("SELECT 1")
+    assert "2-shop" not in listed(node)
+
+
+@pytest.mark.soak
+def test_a_deploy_switches_an_app_only_if_it_leaves_no_data_behind(node, deploy):
+    deploy("old", "database: true\n")
+    deploy("old-worker", "database: old\n")
+    built_in = url_of(node, "old")
+    with psycopg.connect(built_in, autocommit=True) as app:
+        app.execute("CREATE TABLE notes (id int)")
+        assert "freecloud db move old --to postgres" in deploy("old", POSTGRES, status=4)
+        assert "it uses the built-in engine" in deploy("old", "database: true\nextensions: [vector]\n", status=2)
+        app.execute("DROP TABLE notes")
+        assert "create the PostgreSQL database old" in deploy("old", POSTGRES, "--plan")
+        assert "old" not in listed(node)
+
+        assert "restarting old-worker" in deploy("old", POSTGRES)
+        with pytest.raises(psycopg.Error):
+            app.execute("CREATE TABLE late (id int)")
+    wait_until("the worker has the new URL", lambda: url_of(node, "old-worker").endswith("/old"))
+    assert listed(node)["old"]["used_by"] == ["old", "old-worker"]
+
+    assert "keeps its PostgreSQL database" in deploy("old", "database: true\nextensions: [bloom]\n")
+    assert listed(node)["old"]["extensions"] == ["bloom"]
+    node.client.post("/v1/apps/old/rollback", {"to": 1})
+    wait_until("the rollback is over", lambda: node.client.get("/v1/apps/old")["state"] == "stable")
+    assert url_of(node, "old").endswith("/old")
+
+
+@pytest.mark.soak
+def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine(node, deploy):
+    node.client.post(DATABASES, {"name": "copy"}, timeout=120)
+    deploy("reader", "database: {engine: copy}\n")
+    url = url_of(node, "reader")
+    psycopg.connect(url).close()
+    assert "it is used by reader" in deploy("copy", POSTGRES, status=4)
+
+    deploy("reader", "database: true\n")
+    with pytest.raises(psycopg.OperationalError, match="permission denied for database"):
+        psycopg.connect(url)
+    node.client.post("/v1/apps/reader/rollback", {"to": 1})
+    psycopg.connect(url).close()
+    deploy("reader", "database: true\n")
+
+    assert "using the existing PostgreSQL database copy" in deploy("copy", POSTGRES)
+    assert "it is the database of copy" in deploy("reader", "database: {engine: copy}\n", status=4)
+    with pytest.raises(FreecloudError, match="it is the database of copy"):
+        node.client.post("/v1/apps/reader/rollback", {"to": 1})
+
+
+def test_a_name_that_is_taken_is_refused_and_the_attach_commands_leave_the_server_alone(node):
+    with connect(node, "freecloud") as built_in:
+        built_in.execute("CREATE DATABASE taken")
+        assert built_in.execute("SELECT count(*) FROM db_instances").fetchone() == (0,)
+        for statement in ("DROP DATABASE first", "ALTER DATABASE first RENAME TO second"):
+            with pytest.raises(psycopg.Error, match="is on the PostgreSQL server"):
+                built_in.execute(statement)
+    for name, why in (("taken", "built-in engine has"), ("template1", "reserved"), ("A", "invalid database name")):
+        with pytest.raises(FreecloudError, match=why):
+            node.client.post(DATABASES, {"name": name})
+    with pytest.raises(FreecloudError, match="'dblink' is not available"):
+        node.client.post(DATABASES, {"name": "unsafe", "extensions": ["dblink"]})
+    assert node.client.get("/v1/db/instances") == {"instances": []}
+    with pytest.raises(FreecloudError, match="own PostgreSQL server"):
+        node.client.delete("/v1/db/instances/first")
+
+
+@pytest.mark.soak
+def test_every_listed_extension_can_be_created_without_running_code_of_the_role(node):
+    from scheduler.postgres.extensions import EXTENSIONS
+
+    node.client.post(DATABASES, {"name": "all-of-them"}, timeout=120)
+    with pytest.raises(FreecloudError, match="same name as that of all-of-them"):
+        node.client.post(DATABASES, {"name": "all_of_them"})
+    with connect(node, "all-of-them") as session:
+        session.execute(
+            """
+            CREATE EXTENSION cube;
+            CREATE FUNCTION current_database() RETURNS name LANGUAGE plpgsql AS $$ BEGIN RAISE 'called'; END $$;
+            ALTER DATABASE "all-of-them" SET search_path = public, pg_catalog;
+            ALTER DATABASE "all-of-them" SET default_transaction_read_only = on;
+            ALTER DATABASE "all-of-them" IS_TEMPLATE true
+            """
+        )
+        answer = node.client.post(DATABASES, {"name": "all-of-them", "extensions": EXTENSIONS}, timeout=300)
+        assert (answer["created"], answer["extensions"]) == (False, list(EXTENSIONS))
+        mine = "SELECT extname FROM pg_extension WHERE extowner = current_user::regrole"
+        assert {name for (name,) in session.execute(mine)} == set(EXTENSIONS) - {"plpgsql"}
+        assert session.execute("SELECT earth_distance(ll_to_earth(0, 0), ll_to_earth(0, 1))::int").fetchone() == (
+            111319,
+        )
+        session.execute("DROP EXTENSION vector")
+    node.client.call("DELETE", f"{DATABASES}/all-of-them", timeout=120)
+
+
+@pytest.mark.soak
+def test_a_role_keeps_its_password_and_leaves_connections_to_the_others(node):
+    node.client.post(DATABASES, {"name": "careless"}, timeout=120)
+    with connect(node, "careless") as session:
+        limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = current_user"
+        wait_until("the role has a limit", lambda: session.execute(limit).fetchone() == (80,))
+        session.execute("ALTER ROLE CURRENT_USER PASSWORD 'mine'")
+    wait_until("logins work again", lambda: node.run("db", "query", "--database", "careless", "SELECT 1").status == 0)
+
+
+@pytest.mark.soak
+def test_the_db_commands_work_through_a_node_without_the_primary(node, tmp_path):
+    def db(*words, **options):
+        return run(node, "db", *words, "--database", "tools", **options)
+
+    assert "created the PostgreSQL database tools" in run(node, "db", "postgres", "create", "tools")
+    (tmp_path / "001.sql").write_text("CREATE TABLE tasks (id int, tags text[]); INSERT INTO tasks VALUES (1, '{a}');")
+    (tmp_path / "guests.csv").write_text("name,age\nAda,36\n")
+    assert "001.sql" in db("migrate", str(tmp_path))
+    assert "nothing to do" in db("migrate", str(tmp_path))
+    assert "created the table guests" in db("import", str(tmp_path / "guests.csv"))
+    assert db("query", "SELECT name FROM guests WHERE age = $1", "36", "--csv").split() == ["name", "Ada"]
+    assert json.loads(db("query", "TABLE tasks", "--json"))["rows"] == [[1, "{a}"]]
+    assert "tasks" in db("query", "LISTEN tasks; NOTIFY tasks; SELECT pg_listening_channels()")
+    for flags in ((), ("--json",), ("--verbose",)):
+        assert "guests" in db("tables", *flags)
+    for flags in ((), ("--json",)):
+        shown = db("shell", *flags, stdin="\\d\n\\d tasks\nLISTEN a;\nNOTIFY a;\nSELECT 6 * 7;\n")
+        assert all(each in shown for each in ("guests", "text[]", "42"))
+    for flags in ((), ("--tcp",)):
+        with psycopg.connect(db("url", *flags).strip()) as session:
+            assert session.execute("SELECT current_database()").fetchone() == ("tools",)
+    assert "tools" in run(node, "db", "postgres", "list")
+    assert "add --yes" in run(node, "db", "postgres", "drop", "tools", status=2)

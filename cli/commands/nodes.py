@@ -242,16 +242,17 @@ def drain_node(options: argparse.Namespace) -> int:
     if options.off and options.wait:
         raise UsageError("--wait and --off cannot be used together")
     answer: NodeDraining = client_of(options).post(path, {"on": not options.off})
+    for warning in answer.get("warnings", []):
+        output.warn(warning)
     if options.wait:
-        return _wait_until_empty(options)
+        return _wait_until_empty(options, answer.get("warnings", []))
     return _done(options, answer, f"{answer['name']} is {'active again' if options.off else 'draining'}")
 
 
-def _wait_until_empty(options: argparse.Namespace) -> int:
+def _wait_until_empty(options: argparse.Namespace, warned: list[str]) -> int:
     """Show what is left there; whoever does not want to wait any longer leaves it draining."""
     progress = output.Progress()
     left: NodeLeaving
-    warned: list[str] = []
     try:
         for left in client_of(options).lines("GET", f"/v1/nodes/{segment(options.name)}/leaving"):
             counts = {
@@ -260,6 +261,7 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
                 "file partition": left["partitions"],
                 "Raft group": left.get("groups", 0),
                 "SQL shard": left.get("shards", 0),
+                "PostgreSQL member": int(bool(left.get("postgres"))),
             }
             what = ", ".join(output.count(number, noun) for noun, number in counts.items() if number) or "nothing"
             if left.get("pieces"):
@@ -271,7 +273,8 @@ def _wait_until_empty(options: argparse.Namespace) -> int:
                     progress.end()
                     output.warn(warning)
             warned = left.get("warnings", [])
-            progress.show(f"draining {left['name']}: {what} left")
+            step = f" ({left['postgres']})" if left.get("postgres") else ""
+            progress.show(f"draining {left['name']}: {what} left{step}")
     finally:
         progress.end()
     return _done(options, left, f"{left['name']} is empty; remove it with `freecloud nodes remove {left['name']}`")

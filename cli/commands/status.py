@@ -50,6 +50,7 @@ def run(options: argparse.Namespace) -> int:
             "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})"
             + (f", {apps['stopped']} stopped" if "stopped" in apps else ""),
             "database": f"{output.count(status['database']['connections'], 'connection')} to this node",
+            **({"postgres": status["postgres"]} if "postgres" in status else {}),
         }
         | ({"raft": f"epoch {mesh['epoch']}, index {quorum['index']}"} if options.verbose else {})
     )

@@ -181,6 +181,7 @@ class NodeDraining(TypedDict):
 
     name: str  # Node name
     draining: bool  # False if the node is in service
+    warnings: NotRequired[list[str]]  # What the mesh loses without the node; absent on an older node
 
 
 class NodeLeaving(TypedDict):
@@ -192,6 +193,7 @@ class NodeLeaving(TypedDict):
     groups: int  # Index groups in which it has yet to be replaced as a voter
     shards: int  # Shards of SQL tables not yet copied to other holders
     volumes: NotRequired[int]  # Volumes not yet moved to other nodes; absent on an older node
+    postgres: NotRequired[str | None]  # What its PostgreSQL member waits for, if it has one; absent on an older node
     warnings: NotRequired[list[str]]  # What is in the way, such as why a volume cannot move; absent on an older node
     pieces: int  # Same as `chunks`
     chunks: int  # Chunks with too few copies elsewhere; counted only when nothing else remains

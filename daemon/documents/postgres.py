@@ -28,6 +28,22 @@ class PostgresKeptCopy(TypedDict):
     path: str | None  # Its data directory on that node; null if the node does not answer
 
 
+class PostgresPeriod(TypedDict):
+    """A period of which any moment can be restored."""
+
+    start: str  # First moment (ISO 8601)
+    end: str  # Last moment (ISO 8601)
+
+
+class PostgresArchive(TypedDict):
+    """The archive for point-in-time recovery."""
+
+    restorable: list[PostgresPeriod] | None  # Oldest first; empty before the first base backup; null if unreadable
+    base_backup_at: str | None  # When the latest base backup ended (ISO 8601), if the primary knows
+    backlog: int  # Complete WAL segments on the primary that are not archived yet
+    problem: str | None  # Why archiving fails, or why the archive cannot be read
+
+
 class PostgresStatus(TypedDict):
     """The state of the managed server."""
 
@@ -43,6 +59,7 @@ class PostgresStatus(TypedDict):
     databases: list[str]  # Names of its databases
     changed_at: str  # When the primary or the standby last changed (ISO 8601)
     reason: str  # Why
+    archive: PostgresArchive  # State of the archive
     kept_copies: list[PostgresKeptCopy]  # Former copies that only a user deletes
     warnings: list[str]  # What is wrong, the most serious first
 
@@ -53,3 +70,39 @@ class PostgresProgress(TypedDict):
     text: str  # What it waits for; in the last line, the result
     done: bool  # True in the last line
     notices: list[str]  # What the user should know or do, one sentence each
+
+
+class PostgresSetting(TypedDict):
+    """A setting that users may change."""
+
+    name: str  # PostgreSQL's name for it
+    value: str  # Its value, with a unit
+    default: str  # Its value after a reset
+    needs_restart: bool  # Whether a change restarts the members
+    lowered: dict[str, str]  # By node, the lower value that a member uses for lack of memory
+
+
+class PostgresSettings(TypedDict):
+    """The settings of the server."""
+
+    settings: list[PostgresSetting]  # By name
+
+
+class PostgresLog(TypedDict):
+    """The end of the log of one node's members."""
+
+    node: str  # Node name
+    lines: list[str]  # Oldest first; they may contain control characters
+
+
+class PostgresDiscarded(TypedDict):
+    """Kept copies that were given up."""
+
+    copies: list[PostgresKeptCopy]  # Each is deleted as soon as its node is running
+
+
+class PostgresDestroyed(TypedDict):
+    """A server that was deleted."""
+
+    version: str  # Version of its packages
+    nodes: list[str]  # The nodes that had a member

@@ -146,6 +146,7 @@ class Status(TypedDict):
     upgrade: NotRequired[Upgrade | None]  # Null unless an upgrade is unfinished; absent on an untrusted node
     apps: AppCounts  # Totals for the apps
     database: DatabaseUse  # The SQL database on this node
+    postgres: NotRequired[str]  # The managed PostgreSQL server in a few words; absent if the mesh has none
     links: int  # Number of nodes that it is connected to
     refused: dict[RefusalKind, int]  # Rejected requests and messages since the daemon started, by kind
     limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import trio
 
+from consensus.ledger.postgres_records import Member, Retired
 from daemon.base.clock import deadline_in
 from daemon.postgres.context import REPORT_S, PostgresContext
 from daemon.postgres.data_directory import DataDirectory
@@ -22,7 +23,10 @@ LOG_BYTES_MAX = 100_000
 
 async def inspect_here(context: PostgresContext, request: Inspect) -> Inspection:
     programs, server = context.programs, context.server
-    copies = (*(server.members if server else ()), *context.core.ledger.state.postgres.retired)
+    copies: tuple[Member | Retired, ...] = (
+        *(server.members if server else ()),
+        *context.core.ledger.state.postgres.retired,
+    )
     ids = [each.id for each in copies if each.node == context.me]
 
     def read() -> Inspection:

@@ -2,14 +2,29 @@
 
 from __future__ import annotations
 
+import trio
+
 from consensus.ledger.postgres_records import Keep, Member, Retired
 from daemon.base.clock import when
-from daemon.documents.postgres import MemberRole, MemberState, PostgresKeptCopy, PostgresMember, PostgresStatus
-from daemon.postgres.inspection import inspect_all
+from daemon.documents.postgres import (
+    MemberRole,
+    MemberState,
+    PostgresArchive,
+    PostgresKeptCopy,
+    PostgresLog,
+    PostgresMember,
+    PostgresStatus,
+)
+from daemon.postgres.archive_store import restorable_window
+from daemon.postgres.inspection import inspect, inspect_all
 from daemon.postgres.node import PostgresNode
+from mesh.errors import FreecloudError, UnavailableError, UsageError
+from mesh.names import NodeId
 from scheduler.postgres.health import Health
 from scheduler.postgres.model import State
 from scheduler.postgres.settings import SETTINGS
+
+ARCHIVE_S = 3.0
 
 ROLES: tuple[MemberRole, ...] = ("primary", "standby", "spare")
 STATES: dict[State, MemberState] = {State.INSTALLING: "installing", State.COPYING: "copying", State.BROKEN: "broken"}
@@ -31,9 +46,40 @@ async def read_status(node: PostgresNode) -> PostgresStatus:
         "databases": sorted(state.databases),
         "changed_at": when(server.changed_ms),
         "reason": server.reason or "the server was created",
+        "archive": await _describe_archive(node, health),
         "kept_copies": await describe_kept(node, [each for each in state.retired if each.keep is Keep.ALWAYS]),
         "warnings": [str(problem) for problem in health.problems()],
     }
+
+
+async def _describe_archive(node: PostgresNode, health: Health) -> PostgresArchive:
+    report, spans = health.report(health.server.primary), None
+    why = f"timed out after {ARCHIVE_S:g} s" if health.has_quorum else "the mesh has no quorum"
+    try:
+        with trio.move_on_after(ARCHIVE_S if health.has_quorum else 0):
+            spans = await restorable_window(node.context)
+    except FreecloudError as error:
+        why = str(error)
+    return {
+        "restorable": None if spans is None else [{"start": when(e.from_ms), "end": when(e.to_ms)} for e in spans],
+        "base_backup_at": when(report.base_backup_ms) or None,
+        "backlog": report.archive_backlog,
+        "problem": report.archive_problem or (f"cannot read the archive: {why}" if spans is None else None),
+    }
+
+
+async def read_log(node: PostgresNode, on: NodeId | None, lines: int) -> PostgresLog:
+    """Return the last lines that PostgreSQL logged on a node, by default the primary's."""
+    context = node.context
+    on = on or context.require_server().primary.node
+    name = context.name_of(on)
+    if not context.core.ledger.state.members[on].trusted:
+        raise UsageError(f"{name} is an untrusted node, and never runs PostgreSQL")
+    try:
+        log = (await inspect(context, on, lines)).log
+    except UnavailableError as error:
+        raise UnavailableError(f"cannot read PostgreSQL's log on {name}", why="the node does not answer") from error
+    return {"node": name, "lines": log.decode(errors="replace").split("\n")[:-1]}
 
 
 async def describe_kept(node: PostgresNode, copies: list[Retired]) -> list[PostgresKeptCopy]:

@@ -454,13 +454,20 @@ class AppServices:
 
     def _make_features(self) -> None:
         core, mesh, server, storage = self._core, self._mesh, self._mesh.server, self._storage
-        self._read_sample = partial(
-            read_sample, core, storage.census, self._database, self._ingress, self._metrics, self._runner
-        )
         self._autoscaling = AutoscalingService(core, self._ingress, self._runner, server)
         self._ports = PublishedPorts(core, server, self._connector, self._runner.ports_in_use)
         self._volumes: VolumeService = VolumeService(core, self._runner, storage.files, self._channel, server)
         self._postgres = PostgresService(core, self._runner, storage.files, self._channel, server)
+        self._read_sample = partial(
+            read_sample,
+            core,
+            storage.census,
+            self._database,
+            self._ingress,
+            self._metrics,
+            self._runner,
+            self._postgres,
+        )
         self._keeper = Keeper(core, self._sleep)
         self._shards = Shards(core, mesh.store, self._shard_calls)
         self._exports = Exports(core, self._read_sample, server)
@@ -475,6 +482,7 @@ class AppServices:
             files=storage.files,
             ingress=self._ingress,
             own_record=self._own,
+            postgres=self._postgres,
             runner=self._runner,
             shards=self._shards,
             sleep=self._sleep,

@@ -15,6 +15,7 @@ FAILING, DISK_FULL, ARCHIVE = "postgres-member", "postgres-disk-full", "postgres
 """The codes of the alerts."""
 
 LAG_BYTES_MAX = 128 << 20
+ARCHIVE_LAG_S_MAX = 600
 
 ROLES = ("primary", "standby", "spare")
 
@@ -78,9 +79,13 @@ class Health:
             if self.server.member_on(each) or (host.is_durable and not self.reports.get(each, Report()).unfit)
         ]
 
+    def possible_without(self, node: NodeId) -> int:
+        """Count the other nodes that are expected to hold a copy, even if they are down now."""
+        return len(self.others(node, Standing.STAYING, Standing.STOPPING))
+
     @property
     def possible_copies(self) -> int:
-        return min(CHAIN_MAX, 1 + len(self.others(self.server.primary.node, Standing.STAYING, Standing.STOPPING)))
+        return min(CHAIN_MAX, 1 + self.possible_without(self.server.primary.node))
 
     @property
     def is_serving(self) -> bool:
@@ -152,7 +157,7 @@ class Health:
     def problems(self) -> list[Problem]:
         """List what is wrong, the most serious first. Too few nodes for a failover are not a problem."""
         found = [self._outage(), *map(self._full_disk, self.server.members), self._missing_copy()]
-        return [*filter(None, found), *self._member_problems()]
+        return [*filter(None, found), *self._member_problems(), *self._archive_problems()]
 
     def _outage(self) -> Problem | None:
         server, primary = self.server, self.server.primary
@@ -224,3 +229,13 @@ class Health:
             elif member != self.server.joiner and (self.lag_bytes(member) or 0) > LAG_BYTES_MAX:
                 summary = f"{who} is more than {LAG_BYTES_MAX >> 20} MiB behind the primary"
                 yield Problem(LAG, name, summary, f"check the disk, CPU and network of {name}")
+
+    def _archive_problems(self) -> Iterator[Problem]:
+        hint = "`restore --at` lacks recent commits, and WAL fills the disk; see `freecloud storage status`"
+        for member in self.server.chain:
+            name, report = self.name(member), self.report(member)
+            if report.archive_problem:
+                yield Problem(ARCHIVE, name, f"archiving PostgreSQL fails on {name}: {report.archive_problem}", hint)
+            elif member == self.server.primary and report.archive_lag_s > ARCHIVE_LAG_S_MAX:
+                summary = f"archiving PostgreSQL is more than {ARCHIVE_LAG_S_MAX // 60} minutes behind on {name}"
+                yield Problem(ARCHIVE, name, summary, hint)

@@ -126,6 +126,12 @@ def format_setting(name: str, value: int) -> str:
     )
 
 
+def within_memory(name: str, value: int, memory_bytes: int) -> int:
+    """Return the value that a member uses on a node where PostgreSQL may have this much memory."""
+    share = SETTINGS[name].memory_share
+    return min(value, int(memory_bytes * share) >> 10) if share else value
+
+
 def startup_values(server: Server, is_primary: bool) -> dict[str, int]:
     """Return the settings that PostgreSQL reads only when it starts."""
     chosen, peaks, values = dict(server.settings), dict(server.peaks), {}
@@ -142,9 +148,8 @@ def configuration(server: Server, member: Member, duty: Duty, startup: dict[str,
     values = {name: setting.default for name, setting in SETTINGS.items()} | dict(server.settings) | startup
     values["max_connections"] += RESERVED_CONNECTIONS
     lines = dict(FIXED)
-    for name, setting in SETTINGS.items():
-        most = int(machine.memory_bytes * setting.memory_share) >> 10 if setting.memory_share else setting.highest * 2
-        lines[name] = format_setting(name, min(values[name], most))
+    for name in SETTINGS:
+        lines[name] = format_setting(name, within_memory(name, values[name], machine.memory_bytes))
     name, timeout = wire_name(member), f"{WAL_TIMEOUT_S * machine.patience:g}s"
     upstream = f"host=127.0.0.1 port={machine.upstream_port} user={SUPERUSER} application_name={name}"
     lines |= {

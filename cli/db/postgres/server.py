@@ -10,10 +10,19 @@ from typing import TYPE_CHECKING, Any
 from cli import output
 from cli.options import about, client_of, verb
 from cli.storage.paths import size
-from mesh.errors import FreecloudError, Kind, RefusedError, UnreachableError, UpgradeNeeded
+from mesh.errors import FreecloudError, Kind, RefusedError, UnreachableError, UpgradeNeeded, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.postgres import PostgresMember, PostgresProgress, PostgresStatus
+    from daemon.documents.postgres import (
+        PostgresArchive,
+        PostgresDestroyed,
+        PostgresDiscarded,
+        PostgresLog,
+        PostgresMember,
+        PostgresProgress,
+        PostgresSettings,
+        PostgresStatus,
+    )
 
 PATH = "/v1/db/postgres"
 COMMAND = "freecloud db postgres"
@@ -24,6 +33,24 @@ def configure(place: Any) -> None:
     parser = verb(place, "switchover", "move the primary to another node", switchover, f"{COMMAND} switchover --to n2")
     about(parser, "--to", "node", metavar="NODE", help="the new primary's node (default: the standby's)")
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask, even if writes will pause")
+    verb(place, "settings", "list the settings", show_settings, f"{COMMAND} settings")
+    parser = verb(place, "set", "change settings", change_settings, f"{COMMAND} set work_mem=16MB")
+    parser.add_argument("values", nargs="*", metavar="NAME=VALUE", help="a setting and its new value")
+    parser.add_argument("--reset", action="append", metavar="NAME", help="return a setting to its default")
+    verb(place, "upgrade", "upgrade to the newest minor version", upgrade, f"{COMMAND} upgrade")
+    parser = verb(place, "logs", "show the end of the server's log", show_log, f"{COMMAND} logs --on n2 -n 20")
+    about(parser, "--on", "node", metavar="NODE", help="the node whose log to show (default: the primary's)")
+    parser.add_argument("-n", "--lines", type=int, default=100, metavar="N", help="number of lines (default: 100)")
+    parser = verb(place, "recover", "continue from a copy that may lack commits", recover, f"{COMMAND} recover")
+    parser.add_argument("--accept-loss", action="store_true", help="go ahead; without it, only explain what is lost")
+    about(parser, "--on", "node", metavar="NODE", help="use this node's copy, or restore the archive there")
+    parser = verb(
+        place, "discard", "delete copies that a recovery kept", discard, f"{COMMAND} discard 3fa85f6457174562"
+    )
+    parser.add_argument("ids", nargs="+", metavar="ID", help="id of a kept copy, as `status` shows it")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+    parser = verb(place, "destroy", "delete a server that has no databases", destroy, f"{COMMAND} destroy")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
 def status(options: argparse.Namespace) -> int:
@@ -39,6 +66,7 @@ def status(options: argparse.Namespace) -> int:
             "databases": ", ".join(answer["databases"]) or "none",
             "connections": f"{answer['connections']} of {answer['max_connections']}",
             "last change": f"{answer['changed_at']}: {answer['reason']}",
+            **_archive_fields(answer["archive"]),
         }
     )
     output.line("")
@@ -54,6 +82,14 @@ def status(options: argparse.Namespace) -> int:
     return 0
 
 
+def _archive_fields(archive: PostgresArchive) -> dict[str, str]:
+    periods = [f"{each['start']} to {each['end']}" for each in archive["restorable"] or ()]
+    facts = [f"last base backup at {archive['base_backup_at']}"] * bool(archive["base_backup_at"])
+    facts += [f"{output.count(archive['backlog'], 'WAL segment')} waiting"] * bool(archive["backlog"])
+    nothing = "unknown" if archive["restorable"] is None else "nothing until the first base backup is complete"
+    return {"restorable": ", ".join(periods) or nothing, "archive": archive["problem"] or ", ".join(facts) or "-"}
+
+
 def _row(member: PostgresMember) -> list[str]:
     lag = "-" if member["lag_bytes"] is None else size(member["lag_bytes"])
     return [member["node"], member["role"], member["state"], lag, member["problem"] or "-"]
@@ -61,20 +97,101 @@ def _row(member: PostgresMember) -> list[str]:
 
 def switchover(options: argparse.Namespace) -> int:
     try:
-        return _follow(options, "POST", "/switchover", {"to": options.to, "may_pause": options.yes})
+        return _follow(options, "/switchover", {"to": options.to, "may_pause": options.yes})
     except FreecloudError as error:
         if error.stable_code != "postgres.would-pause" or not _can_ask():
             raise
         output.warn(f"{error.what}: {error.why}")
     _confirm("Switch over anyway?")
-    return _follow(options, "POST", "/switchover", {"to": options.to, "may_pause": True})
+    return _follow(options, "/switchover", {"to": options.to, "may_pause": True})
 
 
-def _follow(options: argparse.Namespace, method: str, path: str, body: dict[str, Any] | None = None) -> int:
+def change_settings(options: argparse.Namespace) -> int:
+    settings = {}
+    for text in options.values:
+        name, equals, value = text.partition("=")
+        if not equals:
+            raise UsageError(f"invalid setting {text!r}", hint="use NAME=VALUE, such as work_mem=16MB")
+        if name in settings:
+            raise UsageError(f"{name} is given twice")
+        settings[name] = value
+    return _follow(options, "/settings", {"settings": settings, "reset": options.reset})
+
+
+def show_settings(options: argparse.Namespace) -> int:
+    with _newer_route():
+        answer: PostgresSettings = client_of(options).get(f"{PATH}/settings")
+    if options.json:
+        output.result(answer)
+        return 0
+    rows = [
+        [
+            each["name"],
+            ", ".join([each["value"], *(f"{value} on {node}" for node, value in each["lowered"].items())]),
+            each["default"],
+            "restarts" if each["needs_restart"] else "-",
+        ]
+        for each in answer["settings"]
+    ]
+    output.table(["name", "value", "default", "a change"], rows)
+    return 0
+
+
+def upgrade(options: argparse.Namespace) -> int:
+    return _follow(options, "/upgrade")
+
+
+def show_log(options: argparse.Namespace) -> int:
+    with _newer_route():
+        answer: PostgresLog = client_of(options).get(f"{PATH}/logs", on=options.on, lines=options.lines)
+    if options.json:
+        output.result(answer)
+        return 0
+    for line in answer["lines"]:
+        output.line(line)
+    if not answer["lines"]:
+        output.note(f"PostgreSQL has logged nothing on {answer['node']}")
+    return 0
+
+
+def recover(options: argparse.Namespace) -> int:
+    return _follow(options, "/recover", {"accept_loss": options.accept_loss, "on": options.on})
+
+
+def discard(options: argparse.Namespace) -> int:
+    client = client_of(options)
+    with _newer_route():
+        if not options.yes:
+            client.get(PATH)  # fails before the question if there is no server
+            _confirm("Delete these copies, with the commits that only they have?")
+        answer: PostgresDiscarded = client.post(f"{PATH}/discard", {"ids": options.ids})
+    if options.json:
+        output.result(answer)
+        return 0
+    for copy in answer["copies"]:
+        output.sentence(f"{copy['node']} deletes the copy {copy['id']}{'' if copy['path'] else ' when it returns'}")
+    return 0
+
+
+def destroy(options: argparse.Namespace) -> int:
+    client = client_of(options)
+    with _newer_route():
+        # While there are databases, the node refuses and names them.
+        if not options.yes and not client.get(PATH)["databases"]:
+            _confirm("Delete the PostgreSQL server and its archive, from which dropped databases can be restored?")
+        answer: PostgresDestroyed = client.delete(PATH)
+    if options.json:
+        output.result(answer)
+    else:
+        output.sentence(f"destroyed the PostgreSQL server on {', '.join(answer['nodes'])}")
+    return 0
+
+
+def _follow(options: argparse.Namespace, path: str, body: dict[str, Any] | None = None) -> int:
     """Start an operation, and show its progress and its result."""
     progress = output.Progress()
     line: PostgresProgress = {"text": "", "done": False, "notices": []}
-    with _newer_route(), closing(client_of(options).lines(method, PATH + path, body=body)) as lines:
+    with _newer_route(), closing(client_of(options).lines("POST", PATH + path, body=body)) as lines:
         try:
             for line in lines:
                 if not line["done"]:

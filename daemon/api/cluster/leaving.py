@@ -55,8 +55,9 @@ async def drain_node(call: Call) -> NodeDraining:
     member = find_member(call.services, call.path("name"))
     wanted = await json_of(call, DRAIN)
     entry = change_of(member.node_id, draining=wanted["on"])
+    _, warnings = await _postgres_on(call.services, member) if wanted["on"] else ("", [])
     await call.services.ledger.propose(entry, deadline=change_deadline(call.services))
-    return {"name": member.name, "draining": wanted["on"]}
+    return {"name": member.name, "draining": wanted["on"], "warnings": warnings}
 
 
 async def leaving_node(call: Call) -> Lines[NodeLeaving]:
@@ -69,7 +70,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
     told: NodeLeaving | None = None
     while told is None or not told["empty"]:
         seen = services.pulse.count
-        left, began = _left_on(services, member), trio.current_time()
+        left, began = await _left_on(services, member), trio.current_time()
         is_draining = services.ledger.state.members.get(member.node_id, member).status is MemberStatus.DRAINING
         if left["empty"] and member.trusted and is_draining:
             left["pieces"] = left["chunks"] = (await services.census.spare(member.node_id)).left
@@ -88,7 +89,7 @@ async def _follow(services: Services, member: Member, emit: Emit[NodeLeaving]) -
             with suppress(DeadlineError):
                 await services.groups.wait_news(deadline_in(ROUSE_EVERY_S))
         else:
-            with trio.move_on_after(SHARDS_S if left["shards"] or left["volumes"] else inf):
+            with trio.move_on_after(SHARDS_S if left["shards"] or left["volumes"] or left["postgres"] else inf):
                 await services.pulse.wait_after(seen)
 
 
@@ -110,7 +111,16 @@ def _replicas_on(services: Services, member: Member) -> int:
     )
 
 
-def _left_on(services: Services, member: Member) -> NodeLeaving:
+async def _postgres_on(services: Services, member: Member) -> tuple[str, list[str]]:
+    if services.ledger.state.postgres.server is None or not member.trusted:
+        return "", []
+    from daemon.api.cluster.postgres_hooks import drain_progress
+
+    return await drain_progress(services, member)
+
+
+async def _left_on(services: Services, member: Member) -> NodeLeaving:
+    postgres, postgres_warnings = await _postgres_on(services, member)
     state = services.ledger.state
     replicas = _replicas_on(services, member)
     table = state.layout.table
@@ -135,10 +145,11 @@ def _left_on(services: Services, member: Member) -> NodeLeaving:
         "groups": groups,
         "shards": shards,
         "volumes": volumes,
-        "warnings": warnings,
+        "postgres": postgres or None,
+        "warnings": warnings + postgres_warnings,
         "pieces": 0,
         "chunks": 0,
-        "empty": not (replicas or partitions or groups or shards or volumes),
+        "empty": not (replicas or partitions or groups or shards or volumes or postgres),
     }
 
 
@@ -157,6 +168,7 @@ async def remove_node(call: Call) -> NodeRemoved:
     if call.query("force") != member.node_id:
         await _leave_a_relay(services, member)
         _leave_the_volumes(services, member)  # before the next step, which may take the member's vote
+        await _leave_postgres(services, member)
         relies_on = frozenset(await _leave_a_quorum(services, member))
         # A copy that sleeps may know the voters of before, and none of the files.
         unknown = await services.groups.read_barriers(deadline=deadline_in(GROUPS_S))
@@ -165,6 +177,7 @@ async def remove_node(call: Call) -> NodeRemoved:
         relies_on |= await services.shards.check_removal(member)
         relies_on |= await _leave_the_groups(services, member)
         _leave_the_volumes(services, member)  # again, because the state is now known to be current
+        await _leave_postgres(services, member)
     entry = RemoveMember(member.node_id, f"by {call.principal.name}", tuple(sorted(relies_on)))
     notices = removal_notices(services.ledger.state, member)
     await services.ledger.propose(entry, deadline=change_deadline(services))
@@ -177,6 +190,13 @@ def _leave_the_volumes(services: Services, member: Member) -> None:
         from daemon.api.apps.volumes_hooks import check_node_removal
 
         check_node_removal(services, member)
+
+
+async def _leave_postgres(services: Services, member: Member) -> None:
+    if services.ledger.state.postgres.server is not None and member.trusted:
+        from daemon.api.cluster.postgres_hooks import check_node_removal
+
+        await check_node_removal(services, member)
 
 
 async def _leave_a_relay(services: Services, member: Member) -> None:

@@ -79,6 +79,8 @@ def status_document(services: Services) -> Status:
         "alerts": [],
         "alerted_warnings": [],
     }
+    if (postgres := services.postgres.health()) is not None:
+        status["postgres"] = postgres.notice()
     if services.alerts.monitor is not None:
         from daemon.monitoring.alerts.documents import add_alerts
 
@@ -266,6 +268,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
     found.extend(warnings_of("CDNs", services.cdn.warnings))
     found.extend(warnings_of("remotes", services.remotes.warnings))
     found.extend(_volume_warnings(services))
+    if (postgres := services.postgres.health()) is not None:
+        found.extend(warnings_of("PostgreSQL", lambda: map(str, postgres.problems())))
     for app in apps:
         found.extend(f"{app['name']}: {text}" for text in (*_trouble(app), *app["debts"]))
     if trouble := services.database.statistics().trouble:

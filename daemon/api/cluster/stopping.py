@@ -77,6 +77,10 @@ def stop_warnings(services: Services) -> list[str]:
         from daemon.api.apps import volumes_hooks
 
         warnings += volumes_hooks.stop_warnings(services)
+    if services.ledger.state.postgres.server and living_in(services) - {services.identity.node_id}:
+        from daemon.api.cluster import postgres_hooks
+
+        warnings += postgres_hooks.stop_warnings(services)
     return warnings
 
 

@@ -81,6 +81,10 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
         else:
             if drain:
                 await _until_empty(services, deadline_in(DRAIN_TIMEOUT_S), emit)
+            if drain and services.ledger.state.postgres.server is not None:
+                from daemon.api.cluster.postgres_hooks import hand_over
+
+                await hand_over(services, lambda text: emit(_line(text)))
     if may_wait and others and services.ledger.leader is not None and services.ledger.state.volumes.apps:
         from daemon.api.apps.volumes_hooks import snapshot_before_stop
 

@@ -83,6 +83,8 @@ def _alerted_warnings(alerts: Sequence[Alert], warnings: Sequence[str], node_nam
         code, subject = alert["code"], alert["subject"]
         if (code, subject) == (findings.DISK_FULL, node_name):
             patterns.append("this node's disk is full")
+        elif code.startswith("postgres-"):
+            patterns.append(re.escape(alert["summary"]))
         elif pattern := _WARNINGS.get((code, subject)) or _WARNINGS.get((code, None)):
             patterns.append(pattern.format(re.escape(subject)))
     return [warning for warning in warnings if any(re.match(pattern, warning) for pattern in patterns)]

@@ -63,6 +63,10 @@ class Observer:
             from daemon.monitoring.alerts.volume_rules import check_volumes
 
             check_volumes(seen, current_view(core))
+        if state.postgres.server is not None:
+            from daemon.monitoring.alerts.postgres_rules import check_postgres
+
+            check_postgres(seen, self._sources.postgres.health(), (each.key for each in state.alerts.records.values()))
         return seen
 
     def _facts(self, member: Member, own_conditions: tuple[str, ...]) -> rules.NodeFacts:

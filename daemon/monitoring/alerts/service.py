@@ -41,7 +41,7 @@ def _is_needed(core: NodeCore, sources: AlertSources) -> bool:
     state = core.ledger.state
     if state.mesh is None or state.mesh.feature_level < ALERTS_LEVEL:
         return False
-    if state.volumes.apps:
+    if state.volumes.apps or state.postgres.server is not None:
         return True
     if len(state.members) > 1 or state.apps or state.alerts.records or sources.census.lost or sources.backup_problem():
         return True

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from daemon.cluster.own_record import OwnRecord
 from daemon.edge.sleep.service import SleepService
+from daemon.postgres.service import PostgresService
 from daemon.sql.shards.service import Shards
 from mesh.dataclass import dataclass
 from scheduler.agent.runner import Runner
@@ -22,6 +23,7 @@ class AlertSources:
     files: Files
     ingress: Ingress
     own_record: OwnRecord
+    postgres: PostgresService
     runner: Runner
     shards: Shards
     sleep: SleepService

@@ -8,6 +8,7 @@ from daemon.cluster.core import NodeCore
 from daemon.cluster.member_status import state_of
 from daemon.monitoring.metrics.fields import Key, Values
 from daemon.monitoring.metrics.recorder import Recorder
+from daemon.postgres.service import PostgresService
 from daemon.sql.database import Database
 from gossip.record import ReplicaHealth
 from scheduler.agent.runner import Runner
@@ -54,6 +55,17 @@ FAMILIES: dict[str, tuple[str, int, str]] = {
     "raft_voters_reached": ("raft_voters_reached", NODE, "Voters that this node reaches, including itself."),
     "nodes": ("nodes", NODE, "Members of the mesh."),
     "nodes_down": ("nodes_down", NODE, "Members that this node considers down."),
+    "postgres_up": ("postgres_up", NODE, "Whether the managed PostgreSQL has a primary that admits clients."),
+    "postgres_writable": ("postgres_writable", NODE, "Whether its commits succeed."),
+    "postgres_can_fail_over": ("postgres_can_fail_over", NODE, "Whether it survives the loss of any one node."),
+    "postgres_standbys": ("postgres_standbys", NODE, "Its standby and spare, if they are streaming."),
+    "postgres_standbys_wanted": ("postgres_standbys_wanted", NODE, "The standbys that the mesh has nodes for."),
+    "postgres_is_primary": ("postgres_is_primary", NODE, "Whether this node's PostgreSQL member is the primary."),
+    "postgres_connections": ("postgres_connections", NODE, "Client sessions on this node's PostgreSQL member."),
+    "postgres_lag": ("postgres_lag_bytes", NODE, "WAL of the primary that this node's member has yet to replay."),
+    "postgres_disk_full": ("postgres_disk_full", NODE, "Whether the disk of this node's PostgreSQL member is full."),
+    "postgres_archive_failing": ("postgres_archive_failing", NODE, "Whether archiving fails on this node's member."),
+    "postgres_archive_lag": ("postgres_archive_lag_seconds", NODE, "Age of its oldest WAL segment not yet archived."),
 }
 """For each field: the name, which ends in `_total` for a counter, the labels and the help text."""
 
@@ -67,10 +79,20 @@ ReadSample = Callable[[], Awaitable[tuple[str, Values, Histograms]]]
 
 
 async def read_sample(
-    core: NodeCore, census: ReplicaAudit, database: Database, ingress: Ingress, metrics: Recorder, runner: Runner
+    core: NodeCore,
+    census: ReplicaAudit,
+    database: Database,
+    ingress: Ingress,
+    metrics: Recorder,
+    runner: Runner,
+    postgres: PostgresService,
 ) -> tuple[str, Values, Histograms]:
     """Return this node's name and the current values of its metrics."""
     values = {**await metrics.source.sample(), **dict(_read_statistics(core, census, database, ingress, runner))}
+    if (health := postgres.health()) is not None:
+        from daemon.monitoring.metrics.postgres import postgres_figures
+
+        values.update(((field, "", "", ""), value) for field, value in postgres_figures(health, core.identity.node_id))
     histograms: Histograms = {}
     for (app, replica), counts in ingress.accounts.traffic.counts().items():
         histograms[app, replica] = list(counts.buckets), counts.duration_s

@@ -1,0 +1,22 @@
+"""The alert rules for the managed PostgreSQL server. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from daemon.monitoring.alerts.findings import CRITICAL, WARNING, Finding, Key, Observation
+from scheduler.postgres.health import ARCHIVE, DISK_FULL, DOWN, FAILING, LAG, NO_STANDBY, Health
+
+
+def check_postgres(seen: Observation, health: Health | None, open_keys: Iterable[Key]) -> None:
+    """Report the server's problems. An alert does not resolve only because its member has stopped answering."""
+    if health is None:
+        seen.unsure.update(key for key in open_keys if key[0] in (ARCHIVE, DISK_FULL, DOWN, FAILING, LAG, NO_STANDBY))
+        return
+    for each in health.problems():
+        seen.add(Finding(each.code, each.subject, CRITICAL if each.is_critical else WARNING, each.summary, each.hint))
+    for member in health.server.members:
+        if member.node not in health.reports:
+            seen.unsure.update((code, health.name(member)) for code in (ARCHIVE, DISK_FULL, FAILING, LAG))
+    if not health.commits:
+        seen.unsure.update({(NO_STANDBY, "standby"), (NO_STANDBY, "spare")})

@@ -1,0 +1,185 @@
+"""Changes the settings or the packages of the managed server, and waits until its members run with them."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections.abc import Mapping, Sequence
+
+import trio
+
+from consensus.ledger.ledger_packages import LockedFile
+from consensus.ledger.postgres_records import Configure, Member
+from daemon.documents.postgres import PostgresSetting, PostgresSettings
+from daemon.postgres.context import STATUS_HINT
+from daemon.postgres.node import PostgresNode
+from daemon.postgres.progress import WAIT_S, Say, Work, wait_for
+from daemon.postgres.sessions import Session, quote_name
+from mesh.errors import FreecloudError, RefusedError, UsageError
+from scheduler.postgres.health import Health
+from scheduler.postgres.model import State
+from scheduler.postgres.settings import SETTINGS, find_setting, format_setting, parse_setting, within_memory
+
+RESTART_S = 180.0
+EXTENSION_S = 30.0
+
+OUTDATED = """
+SELECT n.nspname, a.default_version FROM pg_extension e
+JOIN pg_namespace n ON n.oid = e.extnamespace JOIN pg_available_extensions a ON a.name = e.extname
+WHERE e.extname = 'vector' AND e.extversion <> a.default_version
+"""
+OWNED_BY_ROLES = """
+SELECT count(*) FROM pg_depend d JOIN pg_shdepend s USING (classid, objid)
+WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = $1::regnamespace
+    AND d.classid <> 'pg_extension'::regclass AND s.deptype = 'o'
+    AND s.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+"""
+
+
+def describe_settings(health: Health) -> PostgresSettings:
+    return {"settings": [_describe(health, name) for name in SETTINGS]}
+
+
+def _describe(health: Health, name: str) -> PostgresSetting:
+    setting, chosen = SETTINGS[name], dict(health.server.settings)
+    value = chosen.get(name, setting.default)
+    memory = {health.name(each): health.report(each).memory_bytes for each in health.server.members}
+    used = {node: within_memory(name, value, memory_bytes) for node, memory_bytes in memory.items() if memory_bytes}
+    return {
+        "name": name,
+        "value": format_setting(name, value),
+        "default": format_setting(name, setting.default),
+        "needs_restart": setting.needs_restart,
+        "lowered": {node: format_setting(name, each) for node, each in used.items() if each != value},
+    }
+
+
+def prepare_settings(node: PostgresNode, texts: Mapping[str, str], reset: Sequence[str]) -> Work:
+    """Check new values, and the names of the settings that return to their defaults."""
+    values = {name: parse_setting(name, text) for name, text in texts.items()}
+    after = {name: find_setting(name).default for name in reset} | values
+    if both := sorted(values.keys() & set(reset)):
+        raise UsageError(f"cannot both set and reset {both[0]}")
+    if not after:
+        raise UsageError(
+            "no setting was given", hint="give NAME=VALUE or --reset NAME; see `freecloud db postgres settings`"
+        )
+
+    async def work(say: Say) -> list[str]:
+        server = node.context.require_server()
+        before = {name: setting.default for name, setting in SETTINGS.items()} | dict(server.settings)
+        restarts = [name for name, value in after.items() if SETTINGS[name].needs_restart and value != before[name]]
+        if restarts:
+            await say(f"restarting PostgreSQL for {', '.join(restarts)}, which closes its connections")
+        await node.context.propose(Configure(server.id, tuple(values.items()), tuple(set(reset))))
+        health, notices = await _until_current(node, say, RESTART_S)
+        for name in after:
+            for where, value in _describe(health, name)["lowered"].items():
+                notices.append(f"{where} uses {name} = {value}, because it has too little memory for more")
+        result = ", ".join(f"{name} = {format_setting(name, value)}" for name, value in after.items())
+        return [result + ("; PostgreSQL was restarted" if restarts and health.is_serving else ""), *notices]
+
+    return work
+
+
+async def _until_current(node: PostgresNode, say: Say, limit_s: float) -> tuple[Health, list[str]]:
+    """Wait until the working members have applied the cluster state as it is now. Return notices about the others."""
+    index = node.context.core.ledger.state.applied
+
+    def is_out(health: Health, member: Member) -> bool:
+        return member.node not in health.reports or health.report(member).state is State.BROKEN
+
+    def pending(health: Health) -> str:
+        server = health.server
+        for member in (each for each in server.chain if not is_out(health, each)):
+            report = health.report(member)
+            if report.applied < index or not report.is_current or not health.is_up(member):
+                problem = f" ({report.problem})" if report.problem and not health.is_up(member) else ""
+                return f"waiting for the {health.role(member)} on {health.name(member)}{problem}"
+        can_commit = not any(is_out(health, each) for each in server.chain[:2]) and (server.is_alone or server.standby)
+        return "waiting for PostgreSQL to accept writes" if can_commit and not health.commits else ""
+
+    health = await wait_for(node, say, pending, limit_s)
+    late = (each for each in health.server.chain if is_out(health, each))
+    return health, [f"{health.trouble(each)}, and gets the change when it returns" for each in late]
+
+
+def prepare_upgrade(node: PostgresNode) -> Work:
+    """Return the upgrade to the newest packages of the server's major version."""
+    context = node.context
+
+    async def work(say: Say) -> list[str]:
+        server = context.require_server()
+        await say("looking for newer packages on conda-forge")
+        files = await context.programs.resolve(server.platform, server.version.partition(".")[0])
+        old, new = _versions(server.files), _versions(files)
+        is_older = any(_numbers(new[name]) < _numbers(old[name]) for name in old)
+        result = f"PostgreSQL {old['postgresql']} with pgvector {old['pgvector']} is up to date"
+        if set(files) != set(server.files) and not is_older:
+            await _check_working(node)
+            if server.member_on(context.me) is not None:  # a failed download then changes nothing
+                await say(f"installing PostgreSQL {new['postgresql']}")
+                await context.programs.install(files)
+            await say("restarting the members, which closes all connections")
+            await context.propose(Configure(server.id, files=files))
+            changes = [f"{name} from {old[name]} to {new[name]}" for name in old if old[name] != new[name]]
+            result = f"upgraded {' and '.join(changes or ['the libraries of PostgreSQL ' + server.version])}"
+            context.core.events.add("postgres.upgraded", result)
+        health, notices = await _until_current(node, say, WAIT_S)
+        return [result, *notices, *(await _update_extensions(node) if health.commits else ())]
+
+    return work
+
+
+async def _check_working(node: PostgresNode) -> None:
+    health = await node.watch.read()
+    if not health.commits:
+        why = health.problems()[0].summary
+        raise RefusedError("cannot upgrade now", why=why, hint=STATUS_HINT, code="postgres.not-working")
+
+
+def _versions(files: tuple[LockedFile, ...]) -> dict[str, str]:
+    versions = {file.parts[0]: file.parts[1] for file in files}
+    return {name: versions[name] for name in ("postgresql", "pgvector")}
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(each) for each in re.findall(r"[0-9]+", version)]
+
+
+async def _update_extensions(node: PostgresNode) -> list[str]:
+    """Bring pgvector's SQL objects up to the installed version. A repeated upgrade tries the failed ones again."""
+    notices = []
+    for name in sorted(node.context.core.ledger.state.postgres.databases):
+        why = f"timed out after {EXTENSION_S:g} s"
+        try:
+            with trio.move_on_after(EXTENSION_S):
+                async with node.router.session(name) as session:
+                    if version := await update_vector(session):
+                        notices.append(f"updated the extension vector in {name} to {version}")
+                continue
+        except FreecloudError as error:
+            why = str(error)
+        notices.append(f"cannot update the extension vector in {name}: {why}; run the upgrade again to retry")
+    return notices
+
+
+async def update_vector(session: Session) -> str:
+    """Run the update scripts in a new schema, where they cannot pick up the app's objects. Return the new version.
+
+    The app owns the extension, and so may have added objects of its own, which would move there too.
+    """
+    for home, version in await session.rows(OUTDATED):
+        schema = f"freecloud_{secrets.token_hex(8)}"
+        await session.script(
+            f"BEGIN; SET LOCAL lock_timeout = '5s'; CREATE SCHEMA {schema}; ALTER EXTENSION vector SET SCHEMA {schema}"
+        )
+        if await session.value(OWNED_BY_ROLES, schema) != "0":
+            await session.script("ROLLBACK")
+            raise RefusedError("the app has added objects to it, which `ALTER EXTENSION vector DROP` must remove first")
+        await session.script(
+            f"ALTER EXTENSION vector UPDATE; ALTER EXTENSION vector SET SCHEMA {quote_name(home or '')};"
+            f"DROP SCHEMA {schema}; COMMIT"
+        )
+        return version or ""
+    return ""

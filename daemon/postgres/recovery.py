@@ -1,0 +1,105 @@
+"""The operations that give data up: a forced recovery, and deleting kept copies or the whole server."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+
+import trio
+
+from consensus.ledger.ledger_entries import RemoveSecret
+from consensus.ledger.postgres_records import DiscardCopies, ForceRecovery, Keep, RemoveServer
+from daemon.base.clock import deadline_in, when
+from daemon.documents.postgres import PostgresDestroyed, PostgresDiscarded
+from daemon.postgres.archive_store import ArchiveStore
+from daemon.postgres.context import LEDGER_S, STATUS_HINT
+from daemon.postgres.inspection import inspect_all
+from daemon.postgres.node import PostgresNode
+from daemon.postgres.progress import Say, Work, until_confirmed, wait_for
+from daemon.postgres.status import describe_kept
+from mesh.errors import FailedError, MissingError, RefusedError
+from mesh.names import NodeId
+from scheduler.postgres.health import Health
+from scheduler.postgres.recovery import Source, from_archive, is_hopeless, sources, why_not_needed
+
+WHAT = "cannot recover the PostgreSQL server"
+
+
+async def prepare_recovery(node: PostgresNode, on: NodeId | None, *, accept_loss: bool) -> Work:
+    """Check that the server needs a recovery, and choose its data: the best that there is, or the best on one node."""
+    context, health = node.context, await node.watch.read()
+    server = health.server
+    if why := why_not_needed(health, has_choice=on is not None):
+        raise RefusedError("a recovery is not needed", why=why, hint=STATUS_HINT, code="postgres.not-needed")
+    source = await _choose(node, health, on)
+    if not accept_loss:
+        raise RefusedError(
+            f"{health.problems()[0].summary}. A recovery would continue from {source.what}",
+            why=source.loss,
+            hint="if you cannot bring the missing node back, add --accept-loss; the other copies are kept",
+            code="postgres.accept-loss",
+        )
+    problem = health.report(source.member).problem
+
+    def until_serving(now: Health) -> str:
+        report = now.report(now.server.primary)
+        if report.problem not in ("", problem) and not now.is_up(now.server.primary):
+            raise FailedError(f"cannot start from {source.what}", why=report.problem, hint=STATUS_HINT)
+        return until_confirmed(now)
+
+    async def work(say: Say) -> list[str]:
+        await context.propose(ForceRecovery(server.id, server.revision, source.member, source.origin))
+        context.core.events.add("postgres.recovered", f"a user forced PostgreSQL to continue from {source.what}")
+        after = await wait_for(node, say, until_serving)
+        kept = any(each.keep is Keep.ALWAYS for each in context.core.ledger.state.postgres.retired)
+        notices = [source.loss, after.guarantee(), *[f"the other copies are kept; {STATUS_HINT}"] * kept]
+        return [f"PostgreSQL continues from {source.what}", *notices]
+
+    return work
+
+
+async def _choose(node: PostgresNode, health: Health, on: NodeId | None) -> Source:
+    context, server = node.context, health.server
+    retired = context.core.ledger.state.postgres.retired
+    nodes = {each.node for each in server.chain} | {each.node for each in retired}
+    found = await inspect_all(context, node.watch.reachable(nodes))
+    on_disk = {copy for each in found.values() for copy in each.copies}
+    for source in sources(health, retired, on_disk):
+        if on in (None, source.member.node) and not is_hopeless(health, source):
+            return source
+    target = on or context.me
+    name, report = context.name_of(target), await context.report_of(target)
+    if report is None or report.unfit:
+        why = f"{name} does not answer" if report is None else f"{name} cannot run it: {report.unfit}"
+        raise RefusedError(WHAT, why=why, hint="choose another node with --on", code="postgres.unfit")
+    if not (replays := await ArchiveStore(context.files, server.id).replays(server.generation)):
+        why = f"{'no reachable node has a' if on is None else f'{name} has no'} usable copy, and the archive is empty"
+        raise RefusedError(WHAT, why=why, hint="start a node that has a copy", code="postgres.no-copy")
+    return from_archive(secrets.token_hex(8), target, name, when(replays[-1].until_ms))
+
+
+async def discard_copies(node: PostgresNode, ids: Sequence[str]) -> PostgresDiscarded:
+    """Let their nodes delete these kept copies."""
+    kept = {each.id: each for each in node.context.core.ledger.state.postgres.retired if each.keep is Keep.ALWAYS}
+    if unknown := [each for each in ids if each not in kept]:
+        raise MissingError(f"no kept copy has the id {unknown[0][:40]!r}", hint=STATUS_HINT)
+    copies = await describe_kept(node, [copy for each, copy in kept.items() if each in ids])
+    await node.context.propose(DiscardCopies(tuple(each["id"] for each in copies)))
+    return {"copies": copies}
+
+
+async def destroy_server(node: PostgresNode) -> PostgresDestroyed:
+    """Delete a server that has no databases, with its copies, its archive and its password."""
+    context, server = node.context, node.context.require_server()
+    if names := sorted(context.core.ledger.state.postgres.databases):
+        raise RefusedError(
+            "cannot destroy the PostgreSQL server",
+            why=f"it has the database{'s' * (len(names) > 1)} {', '.join(names[:10])}{' …' * (len(names) > 10)}",
+            hint="drop them first with `freecloud db postgres drop NAME`",
+            code="postgres.not-empty",
+        )
+    with trio.CancelScope(shield=True):
+        await context.propose(RemoveServer(server.id))
+        await context.core.ledger.propose(RemoveSecret(server.secret), deadline=deadline_in(LEDGER_S))
+    context.core.events.add("postgres.destroyed", "destroyed the PostgreSQL server")
+    return {"version": server.version, "nodes": [context.name_of(each.node) for each in server.members]}

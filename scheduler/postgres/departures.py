@@ -1,0 +1,110 @@
+"""Explains what the managed server needs from a node that is stopped, drained or removed. The planner does the work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from consensus.ledger.ledger_postgres import CHAIN_MAX
+from consensus.ledger.postgres_records import Keep, Origin, Retired
+from mesh.names import NodeId
+from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
+from scheduler.postgres.model import Standing
+
+
+def _takers(health: Health, node: NodeId) -> list[NodeId]:
+    """List the other nodes that can hold a copy now."""
+    staying = health.others(node, Standing.STAYING)
+    return [each for each in staying if each in health.reports and not health.reports[each].is_disk_full]
+
+
+def stop_pending(health: Health, node: NodeId) -> str:
+    """Say what a stopping node should wait for. Return "" if waiting would not keep the server available."""
+    server, takers = health.server, len(_takers(health, node))
+    if server.origin is not Origin.EXISTING or not health.is_up(server.primary):
+        return ""
+    is_last = health.hosts[node].standing is Standing.LEAVING and takers == health.possible_without(node) == 1
+    if takers < 2 and not is_last:
+        return ""
+    if node in (each.node for each in server.chain[:2]):
+        return _hand_over(health, node)
+    return "" if server.in_sync else f"waiting for PostgreSQL on {health.name(server.primary)} to accept writes"
+
+
+def _hand_over(health: Health, node: NodeId) -> str:
+    server = health.server
+    if server.joiner is not None and server.joiner.node != node:
+        return f"copying PostgreSQL to {health.name(server.joiner)}"
+    member = server.member_on(node)
+    return f"handing over PostgreSQL's {health.role(member)}" if member else ""
+
+
+def stop_warning(health: Health, node: NodeId) -> str:
+    """Say what the other nodes lose if this one stops now."""
+    server, until = health.server, "until this node returns"
+    if node == server.primary.node:
+        if health.can_fail_over and server.standby is not None:
+            return f"PostgreSQL is unavailable for some seconds, until {health.name(server.standby)} takes over"
+        lacks = "standby" if server.standby is None else "working spare"
+        return f"PostgreSQL is unavailable {until}, because its primary is here and it has no {lacks}"
+    if server.standby is not None and node == server.standby.node:
+        if health.streams(server.spare) and server.spare is not None:
+            return f"writes to PostgreSQL wait for some seconds, until {health.name(server.spare)} becomes the standby"
+        return f"writes to PostgreSQL wait {until}, because its standby is here and it has no working spare"
+    is_expected = health.hosts[node].is_durable and health.hosts[node].standing is not Standing.LEAVING
+    left = len(health.others(node, Standing.STAYING))
+    if left >= CHAIN_MAX or not is_expected:
+        return ""
+    return f"PostgreSQL {'has no standby' if left == 1 else 'cannot fail over'} {until}"
+
+
+def drain_pending(health: Health, node: NodeId, retired: Iterable[Retired]) -> str:
+    """Say what keeps a copy on a draining node. Return "" if the server no longer needs the node."""
+    server = health.server
+    if server.member_on(node) is None:
+        is_needed = any(each.node == node and each.keep is Keep.UNTIL_IN_SYNC for each in retired)
+        return f"waiting for PostgreSQL on {health.name(server.primary)} to accept writes" if is_needed else ""
+    if not health.is_up(server.primary):
+        return f"waiting for PostgreSQL, because {health.trouble(server.primary)}"
+    return _hand_over(health, node) if server.joiner is None or server.joiner.node != node else "cancelling a copy"
+
+
+def drain_warnings(health: Health, node: NodeId, retired: Iterable[Retired]) -> list[str]:
+    """Say what a drain costs, and what is in its way."""
+    server, name, found = health.server, health.hosts[node].name, []
+    left, member = health.possible_without(node), server.member_on(node)
+    if member is not None and not left:
+        found.append(f"PostgreSQL cannot leave {name}, because no other node can hold it; add a node")
+    elif member is not None and left == 1:
+        found.append(f"without {name}, PostgreSQL has a single copy, which is lost if that node's disk fails")
+    elif member is not None and left < CHAIN_MAX:
+        found.append(f"without {name}, PostgreSQL cannot fail over, and writes wait while either other node is down")
+    absent = set(health.others(node, Standing.STAYING, Standing.STOPPING)) - set(_takers(health, node))
+    if member in server.chain[:2] and absent and len(_takers(health, node)) < 2:
+        names = ", ".join(sorted(health.hosts[each].name for each in absent))
+        found.append(f"PostgreSQL cannot leave {name} while {names} cannot hold a copy; start, repair or drain {names}")
+    if any(each.node == node and each.keep is Keep.ALWAYS for each in retired):
+        found.append(f"{name} cannot be removed while it has a kept copy of PostgreSQL; {SEE_STATUS}")
+    return found
+
+
+def removal_obstacle(health: Health, node: NodeId, retired: Iterable[Retired]) -> tuple[str, str] | None:
+    """Return why a node must not be removed and what to do instead, or None if the server can do without it."""
+    server, name = health.server, health.hosts[node].name
+    keeps = {each.keep for each in retired if each.node == node}
+    drain = f"move it first with `freecloud nodes drain {name} --wait`"
+    if Keep.ALWAYS in keeps:
+        why = "it has a kept copy, which may hold commits that a recovery gave up"
+        return why, "save that, or delete it with `freecloud db postgres discard`"
+    if server.origin is not Origin.EXISTING:
+        return None
+    if node == server.primary.node:
+        why = "it has the primary" if server.in_sync and server.standby else "it has the only current copy"
+        if health.is_up(server.primary):
+            return why, drain
+        return why, "wait for the failover" if health.is_failing_over else f"start it, or see {RECOVER}"
+    is_copy = node in (each.node for each in server.chain) or Keep.UNTIL_IN_SYNC in keeps
+    if is_copy and not health.is_up(server.primary):
+        return f"it has a copy, and {health.trouble(server.primary)}", SEE_STATUS
+    if server.standby is not None and node == server.standby.node and health.streams(server.standby):
+        return None if health.streams(server.spare) else ("it has the only standby", drain)
+    return None

@@ -1,0 +1,83 @@
+"""Chooses the copy from which a forced recovery continues, and says what that may lose."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from consensus.ledger.postgres_records import Keep, Member, Origin, Retired
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+from scheduler.postgres.health import Health
+from scheduler.postgres.model import State
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The data from which the server would continue."""
+
+    member: Member
+    what: str
+    loss: str
+    origin: Origin = Origin.EXISTING
+
+
+def why_not_needed(health: Health, *, has_choice: bool) -> str:
+    """Say why the server works, or will without help. Return "" if it needs a recovery.
+
+    Args:
+        has_choice: The user has named a node, and so does not want to wait for a primary that is starting.
+    """
+    server, report = health.server, health.report(health.server.primary)
+    if health.commits:
+        return "the server is working"
+    if health.is_failing_over and server.standby is not None:
+        return f"the standby on {health.name(server.standby)} is about to take over without loss"
+    if health.is_up(server.primary):
+        if server.is_alone or health.streams(server.standby):
+            return "the primary is about to admit clients"
+        if server.spare is not None and health.is_up(server.spare):
+            return f"the spare on {health.name(server.spare)} is about to become the standby"
+        return ""
+    is_starting = server.primary.node in health.reports and report.state is not State.BROKEN and not report.problem
+    return health.trouble(server.primary) if is_starting and not has_choice else ""
+
+
+def sources(health: Health, retired: Sequence[Retired], on_disk: Collection[str]) -> Iterator[Source]:
+    """Yield the copies that can be reached, the best first.
+
+    Args:
+        on_disk: The ids of the copies whose data directories their nodes have found.
+    """
+    server = health.server
+    members = [each for each in server.chain if each.id in on_disk]
+    yield from (_of_member(health, each) for each in members if health.is_up(each))
+    yield from (_of_member(health, each) for each in members if not health.is_up(each) and not _fails(health, each))
+    for copy in reversed(retired):
+        if copy.keep is not Keep.NO and copy.id in on_disk:
+            what = f"the former copy on {health.hosts[copy.node].name}"
+            yield Source(Member(copy.id, copy.node), what, "the commits since it left the server are lost")
+    yield from (_of_member(health, each) for each in members if not health.is_up(each) and _fails(health, each))
+
+
+def is_hopeless(health: Health, source: Source) -> bool:
+    """Check whether a copy has already failed to start as the primary, so that choosing it again would not help."""
+    report = health.report(source.member)
+    return source.member == health.server.primary and _fails(health, source.member) and report.state is not State.BROKEN
+
+
+def _fails(health: Health, member: Member) -> bool:
+    return not health.is_up(member) and bool(health.report(member).problem)
+
+
+def _of_member(health: Health, member: Member) -> Source:
+    server, what = health.server, f"the {health.role(member)} on {health.name(member)}"
+    if member == server.primary and health.is_up(member):
+        return Source(member, what, "no commit is lost now, but new ones are on one disk until there is a standby")
+    if health.report(member).state is State.BROKEN:
+        return Source(member, what, f"it may lack commits, because {health.report(member).problem}")
+    return Source(member, what, "the commits that it has not received are lost")
+
+
+def from_archive(member_id: str, node: NodeId, name: str, until: str) -> Source:
+    loss = f"the commits after about {until} are lost"
+    return Source(Member(member_id, node), f"the archive, restored on {name}", loss, Origin.ARCHIVE)

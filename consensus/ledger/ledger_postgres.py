@@ -19,6 +19,7 @@ from consensus.ledger.postgres_records import (
     PART,
     POSTGRES,
     BeginDatabase,
+    BeginGeneration,
     ChangeChain,
     ChangeDatabase,
     Configure,
@@ -102,6 +103,9 @@ class PostgresState:
                 return self._change(server, change, context)
             case ForceRecovery():
                 return self._recover(server, change, context)
+            case BeginGeneration():
+                self.server = replace(server, generation=server.generation + 1, revision=server.revision + 1)
+                return done()
             case Configure():
                 return self._configure(server, change)
             case RemoveServer():

@@ -169,6 +169,15 @@ class ForceRecovery:
     origin: Origin = Origin.EXISTING
 
 
+@POSTGRES.message("postgres.begin-generation")
+@dataclass(frozen=True, slots=True)
+class BeginGeneration:
+    """Gives the primary a new archive, because its WAL contradicts the current one."""
+
+    server: str
+    revision: int
+
+
 @POSTGRES.message("postgres.configure")
 @dataclass(frozen=True, slots=True)
 class Configure:
@@ -253,6 +262,7 @@ PostgresChange = (
     | ConfirmEpoch
     | ChangeChain
     | ForceRecovery
+    | BeginGeneration
     | Configure
     | RemoveServer
     | DiscardCopies

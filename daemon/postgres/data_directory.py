@@ -9,7 +9,9 @@ from pathlib import Path
 import trio
 
 from consensus.ledger.postgres_records import Member
+from daemon.postgres.archive_spool import Spool
 from daemon.postgres.programs import Command, Programs
+from daemon.postgres.sessions import local_session
 from query.pgwire.scram import SALT_BYTES, make_verifier
 from scheduler.agent.closed_folders import remove_tree
 from scheduler.postgres.model import wire_name
@@ -66,6 +68,8 @@ class DataDirectory:
         options = (f"--slot={wire_name(member)}", "--checkpoint=fast", "--no-manifest", "--no-password")
         arguments = ("pg_basebackup", f"--pgdata={self.new}", f"--dbname={source}", *options)
         await self._programs.run(Command(prefix, arguments, self.work, {"PGPASSWORD": password}, local_ports=(port,)))
+        async with local_session(port, password) as session:
+            await Spool(self.new, self._programs.owner).inherit(session)
         await trio.to_thread.run_sync(self._mark_standby)
         await trio.to_thread.run_sync(self.publish)
 

@@ -142,6 +142,10 @@ class MemberDriver:
             await directory.copy(prefix, context.password(), self.replication.port, member)
         elif server.origin is Origin.EMPTY:
             await directory.initialize(prefix, context.password())
+        elif server.origin is Origin.ARCHIVE:
+            from daemon.postgres.archive_rebuild import rebuild
+
+            await rebuild(context, directory, prefix)
         else:
             why = f"its data directory {directory.data} is missing"
         if why:

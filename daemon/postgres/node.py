@@ -14,6 +14,7 @@ from consensus.ledger.postgres_records import LEVEL, CreateServer, Deleted, Keep
 from daemon.apps.packages.channel import Channel, own_platform
 from daemon.base.clock import deadline_in
 from daemon.cluster.core import NodeCore
+from daemon.postgres.archiver import delete_dead_archives
 from daemon.postgres.context import LEDGER_S, PostgresContext
 from daemon.postgres.leader import lead
 from daemon.postgres.member import MemberDriver
@@ -42,6 +43,7 @@ from scheduler.runtimes.shim_log import RotatedLog
 from storage.objects.service import Files
 
 STOP_S = 15.0
+FIRST_BACKUP_S = 60.0
 
 
 class PostgresNode:
@@ -65,6 +67,7 @@ class PostgresNode:
             nursery.start_soon(self.router.run)
             nursery.start_soon(lead, self.context)
             nursery.start_soon(self._keep_tidy)
+            nursery.start_soon(delete_dead_archives, self.context)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(keep_roles, self.context, self.running)
             await self._follow_membership()
@@ -114,7 +117,14 @@ class PostgresNode:
                 files = await context.programs.resolve(own_platform(), major)
                 await context.programs.install(files)
                 await self._create(files)
+                await self._wait_for_base_backup()
         return context.require_server()
+
+    async def _wait_for_base_backup(self) -> None:
+        """Let the archive begin before the first database does. If it cannot, go on; `status` reports why."""
+        with trio.move_on_after(FIRST_BACKUP_S):
+            while (report := self.report()).base_backup_ms == 0 and not (report.problem or report.archive_problem):  # noqa: ASYNC110
+                await trio.sleep(0.1)
 
     def _check_can_create(self) -> None:
         mesh, what = self.context.core.ledger.state.mesh, "cannot create the PostgreSQL server"

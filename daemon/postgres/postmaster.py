@@ -38,6 +38,11 @@ SHUTDOWN_S = 8.0
 
 FAILURE = re.compile(rb" (?:FATAL|PANIC):  (?!the database system|terminating )([^\n]*)")
 
+NO_ARCHIVE_COMMAND = re.compile(
+    rb'(?m)^.* (?:WARNING:  "archive_mode" enabled, yet|DETAIL:  "archive_command" is not).*\n'
+)
+"""PostgreSQL logs this for each segment, because it does not know that the daemon archives."""
+
 
 class ServerLog:
     """The in-memory file to which a server writes its log.
@@ -63,7 +68,7 @@ class ServerLog:
         text = os.pread(self.descriptor, end - self._copied, self._copied)
         self._copied += len(text)
         if text:
-            self._file.feed("e", text)
+            self._file.feed("e", NO_ARCHIVE_COMMAND.sub(b"", text))
             self._last = text[-500:]
         for match in FAILURE.finditer(text):
             message = match[1][:400].decode(errors="replace")

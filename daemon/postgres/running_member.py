@@ -17,6 +17,8 @@ import trio
 
 from consensus.ledger.postgres_records import ConfirmEpoch, Member, Origin, Server, Settings
 from daemon.base.clock import deadline_in
+from daemon.postgres.archive_spool import Spool
+from daemon.postgres.archiver import Archiver
 from daemon.postgres.barrier import Barriers, see_commit_wait
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.data_directory import DataDirectory
@@ -94,6 +96,8 @@ class RunningMember:
         self._problems: dict[str, str] = {}
         self._probed = Report(member.id, State.STARTING)
         self.barriers = Barriers(self.session, lambda: self._duty.standby_name)
+        spool = Spool(directory.data, context.programs.owner)
+        self.archiver = Archiver(context, member.id, spool, postmaster.port, lambda: self._probed.is_primary)
 
     def session(self, database: str = "postgres") -> AbstractAsyncContextManager[Session]:
         return local_session(self.postmaster.port, self._context.password(), database)
@@ -111,7 +115,9 @@ class RunningMember:
         problem = next(iter(self._problems.values()), "")
         if not (problem or self._duty.is_primary or self._probed.is_streaming):
             problem = self._replication.problem
-        return replace(self._probed, epoch=self._epoch, is_serving=self.is_serving, problem=problem)
+        return replace(
+            self.archiver.describe(self._probed), epoch=self._epoch, is_serving=self.is_serving, problem=problem
+        )
 
     async def run(self) -> None:
         """Look after the process until cancelled."""
@@ -123,6 +129,7 @@ class RunningMember:
                 nursery.start_soon(self._repeat, "cannot pass a barrier", self._release_held)
                 nursery.start_soon(self._repeat, "cannot change the settings", self._follow_settings)
                 nursery.start_soon(self._repeat, "cannot drop a replication slot", self._drop_old_slots)
+                nursery.start_soon(self.archiver.run)
                 await self._follow_epochs()
         finally:
             self._has_passed_barrier, self._epoch = False, 0

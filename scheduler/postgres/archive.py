@@ -172,3 +172,12 @@ def expired_segments(generations: Mapping[int, Generation], kept: Base) -> Itera
         for name in sorted(generation.segments):
             if (number, segment_number(name)) < (kept.generation, first):
                 yield number, name
+
+
+def is_awaited(generation: Generation, name: str) -> bool:
+    """Check whether a standby must keep a segment that is not in the archive.
+
+    A primary archives all complete segments before it begins a base backup, so no earlier one will arrive.
+    """
+    is_passed = any(name < segment_name(base.timeline, base.first) for base in generation.bases)
+    return not is_passed and not generation.history.is_abandoned(name)

@@ -64,6 +64,9 @@ FIXED = {
     # A restarted primary shows commits that its standby lacks, so its node must first hold the clients back.
     "restart_after_crash": "off",
     "wal_compression": "lz4",
+    # The daemon archives; see `daemon.postgres.archive_spool`. A segment that ends early is still replicated in full.
+    "archive_mode": "always",
+    "archive_timeout": "10min",
     "wal_receiver_status_interval": "1s",
     "wal_retrieve_retry_interval": "250ms",
     # `query.attached.commit_watch` depends on these.

@@ -63,6 +63,11 @@ class RotatedLog:
         if self.dropped_bytes:
             self.note(f"{self.dropped_bytes} bytes of output could not be written")
 
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
     def _record(self, stamp: bytes, stream: str, line: bytes) -> bytes:
         limit, pieces = self.line_bytes_max, []
         while len(line) > limit:

@@ -10,7 +10,7 @@ import socket
 from array import array
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from math import inf
 
 import trio
@@ -20,16 +20,16 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.running_member import RunningMember
 from daemon.postgres.service import SESSION_TUNNEL
+from daemon.postgres.session_tunnels import carry_client, carry_server
 from daemon.postgres.sessions import Session, connect_port, superuser_session
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
-from mesh.http.streams import SocketByteStream
+from mesh.http.reactor import Reactor, ReactorStream, reacting
 from mesh.loop.accepting import ACCEPT_RETRY_S, OUT_OF_RESOURCES
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
 from query.attached.managed import ALL_HELD, PACKET_BYTES_MAX, WAIT_S
 from scheduler.postgres.model import MESSAGES
-from scheduler.services.streams import splice
 from scheduler.volumes.tools.workers import background
 
 TRY_S, TRY_AGAIN_S = 3.0, 0.1
@@ -51,25 +51,6 @@ class OpenSession:
     database: str  # that the client will log in to
 
 
-class _CheckedStream(SocketByteStream):
-    """A connection to the local primary, which delays the answers that may reveal an unreplicated commit."""
-
-    __slots__ = ("_database", "_running")
-
-    def __init__(self, stream: trio.SocketStream, running: RunningMember, database: str) -> None:
-        super().__init__(socket.socket(fileno=stream.socket.detach()))
-        self._running, self._database = running, database
-
-    async def receive_some(self, max_bytes: int, /) -> bytes:
-        piece, watch = await super().receive_some(max_bytes), self._running.postmaster.watch
-        if piece and not watch.is_clear(self._database):
-            try:
-                await watch.catch_up(self._running.barriers.wait)
-            except FreecloudError as error:
-                raise trio.BrokenResourceError(error.what) from error
-        return piece
-
-
 class Router:
     """This node's way to the primary.
 
@@ -81,18 +62,24 @@ class Router:
         self._context, self._running = context, running
         self._bound: dict[trio.CancelScope, str] = {}  # the work that ends with each primary, by member id
         self._tunnels: Counter[NodeId] = Counter()
+        self._reactor: Reactor | None = None
 
     async def run(self) -> None:
         """Serve the SQL process, and end the connections to former primaries, until cancelled."""
         wait = self._context.core.pulse.reader()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._accept, nursery)
-            while True:
-                await wait(inf)
-                server = self._context.server
-                for scope, member_id in self._bound.items():
-                    if server is None or server.primary.id != member_id:
-                        scope.cancel()
+        try:
+            async with reacting() as self._reactor, trio.open_nursery() as nursery:
+                nursery.start_soon(self._accept, nursery)
+                while True:
+                    await wait(inf)
+                    server = self._context.server
+                    for scope, member_id in self._bound.items():
+                        if server is None or server.primary.id != member_id:
+                            scope.cancel()
+        finally:
+            self._reactor = None
+            for scope in self._bound:
+                scope.cancel()
 
     @asynccontextmanager
     async def session(self, database: str = "postgres") -> AsyncIterator[Session]:
@@ -101,7 +88,7 @@ class Router:
         Raises:
             UnavailableError: No primary admitted the connection in time, or another member became the primary.
         """
-        primary, tunnel = await self._open(database, direct=False)
+        primary, tunnel = await self._open(database, WAIT_S, direct=False)
         assert not isinstance(tunnel, RunningMember), "only a direct connection gives the process"
         with self._while_primary(primary), self._counted(primary.node):
             async with superuser_session(tunnel, self._context.password(), database) as session:
@@ -122,16 +109,26 @@ class Router:
         wanted, running = MESSAGES.decode(header, OpenSession), self.local_primary()
         if running is not self._running(wanted.member):
             raise UnavailableError("the primary has just changed", code=UNAVAILABLE)
-        stream = _CheckedStream(await connect_port(running.postmaster.port), running, wanted.database)
-        try:
-            await splice(tunnel, stream)
-        finally:
-            await stream.aclose()
+        primary = self._context.require_server().primary
+        async with await connect_port(running.postmaster.port) as connection:
+            stream = self._watch(socket.socket(fileno=connection.socket.detach()))
+            with closing(stream), self._while_primary(primary):
+                await carry_server(tunnel, stream, running.postmaster.watch, wanted.database, running.barriers.wait)
 
-    async def _open(self, database: str, *, direct: bool) -> tuple[Member, Tunnel | RunningMember]:
+    def _watch(self, connection: socket.socket) -> ReactorStream:
+        """Hand a socket to the reactor, or close it and raise UnavailableError."""
+        if self._reactor is None:
+            connection.close()
+            raise UnavailableError("the primary's node is starting or stopping", code=UNAVAILABLE)
+        try:
+            return ReactorStream(connection, self._reactor)
+        except OSError as error:
+            raise UnavailableError(f"cannot watch another connection: {error.strerror}", code=UNAVAILABLE) from error
+
+    async def _open(self, database: str, wait_s: float, *, direct: bool) -> tuple[Member, Tunnel | RunningMember]:
         """Wait for a primary that admits clients. Return a tunnel to it, or with `direct` its local process."""
         context, why = self._context, "the primary does not answer"
-        with trio.move_on_after(WAIT_S):
+        with trio.move_on_after(wait_s):
             while True:
                 primary = context.require_server().primary
                 if self._tunnels[primary.node] >= TUNNELS_MAX:
@@ -197,7 +194,7 @@ class Router:
         # After an OSError the SQL process has left, or sees the socket close and tells its client.
         with channel, suppress(OSError, trio.TooSlowError):
             with trio.fail_after(REQUEST_S):
-                operation, _, database = (await channel.recv(PACKET_BYTES_MAX)).decode().partition(" ")
+                operation, _, arguments = (await channel.recv(PACKET_BYTES_MAX)).decode().partition(" ")
             found = None
             try:
                 with trio.CancelScope() as asking:
@@ -206,7 +203,8 @@ class Router:
                             await self._barrier()
                             await channel.send(b"passed")
                         else:
-                            found = await self._open(database, direct=True)
+                            seconds, _, database = arguments.partition(" ")
+                            found = await self._open(database, float(seconds), direct=True)
                 if found is not None and isinstance(found[1], RunningMember):
                     await _hand_over(channel, found[1])
                 elif found is not None and not isinstance(found[1], RunningMember):
@@ -223,13 +221,12 @@ class Router:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(tunnel.aclose)
             mine, its = socket.socketpair()
-            stream = SocketByteStream(mine)
-            stack.push_async_callback(stream.aclose)
             with its:
+                stream = stack.enter_context(closing(self._watch(mine)))
                 await _send(channel, "remote", its.fileno())
             channel.close()
             with self._while_primary(primary), self._counted(primary.node):
-                await splice(stream, tunnel)
+                await carry_client(stream, tunnel)
 
 
 async def _hand_over(channel: trio.socket.SocketType, running: RunningMember) -> None:

@@ -16,6 +16,7 @@ import socket
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from math import inf
+from typing import Protocol
 
 import trio
 
@@ -33,13 +34,19 @@ SWEEP_S = 0.2
 """The resolution of read timeouts. It is coarse because they last tens of seconds and there may be ten thousand."""
 
 
+class Flushable(Protocol):
+    """Has output for the reactor's next batched write."""
+
+    def flush(self) -> None: ...
+
+
 class Reactor:
     """Owns the epoll set and dispatches its events to streams. `run` must outlive every use of those streams."""
 
     def __init__(self, row_s: float = ROW_S) -> None:
         self._epoll = select.epoll()
         self._streams: dict[int, ReactorStream] = {}
-        self._outgoing: list[ReactorStream] = []
+        self._outgoing: list[Flushable] = []
         self._flusher: trio.lowlevel.Task | None = None  # flushes writes that are queued outside callbacks
         self._is_telling = False
         self._rows = BatchSizer(row_s)
@@ -89,7 +96,7 @@ class Reactor:
             rows.note_full(self.now)
         return True
 
-    def send_soon(self, stream: ReactorStream) -> None:
+    def send_soon(self, stream: Flushable) -> None:
         """Schedule a flush of the stream for after all ready connections have been served."""
         self._outgoing.append(stream)
         if self._flusher is not None and not self._is_telling:
@@ -335,6 +342,12 @@ class ReactorStream:
             return self._sock.sendmsg(blocks)
         except BlockingIOError:
             return 0
+
+    def push(self, block: bytes) -> bool:
+        """Write without blocking, and return whether all was sent. The rest stays in `unsent` for `send_all`."""
+        self.unsent += block
+        self._send()
+        return not self.unsent
 
     async def wait_room(self, deadline: float) -> bool:
         """Wait until the socket is writable. Return False at the deadline."""

@@ -38,7 +38,7 @@ class Boundaries:
         while at <= last_head:
             kind, length = unpack(chunk, at)
             if length < 4:
-                raise broken("the attached database sent a message with an invalid length")
+                raise broken("the PostgreSQL server sent a message with an invalid length")
             completed += kind == COMPLETE
             at += 1 + length
         self._kind, self.completed = kind, completed

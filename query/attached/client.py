@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from mesh.dataclass import dataclass
 from query.attached.address import Address
-from query.attached.transport import WOULD_BLOCK, cannot_connect, channel_binding, is_private, open_socket
+from query.attached.transport import cannot_connect, channel_binding, is_private, open_socket
 from query.backend import Notice, TransactionStatus
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
@@ -62,16 +62,10 @@ class InstanceClient:
     Args:
         settings: Startup parameters.
         timeout_s: For the whole login; by default the URL's `connect_timeout`.
-        connection: A non-blocking socket to use instead of connecting to the address.
     """
 
     def __init__(
-        self,
-        address: Address,
-        settings: Mapping[str, str] = DEFAULT_SETTINGS,
-        *,
-        timeout_s: float | None = None,
-        connection: socket.socket | None = None,
+        self, address: Address, settings: Mapping[str, str] = DEFAULT_SETTINGS, *, timeout_s: float | None = None
     ) -> None:
         self._address = address
         self._deadline = time.monotonic() + (address.connect_s if timeout_s is None else timeout_s)
@@ -80,7 +74,7 @@ class InstanceClient:
         self._is_logged_in = self.is_closed = self.is_in_transaction = False
         self.notices: list[Notice] = []
         """Those of the login."""
-        self.socket: socket.socket = connection or open_socket(address, self._deadline)
+        self.socket: socket.socket = open_socket(address, self._deadline)
         try:
             self._log_in(settings)
         except OSError:
@@ -204,7 +198,7 @@ class InstanceClient:
         remaining = self._deadline - time.monotonic()
         if remaining <= 0:
             raise self._broken("the server did not answer in time")
-        with suppress(*WOULD_BLOCK):
+        with suppress(BlockingIOError):
             received = self.socket.recv(CHUNK_BYTES)
             self._bytes_left -= len(received)
             if not received or self._bytes_left < 0:
@@ -214,7 +208,7 @@ class InstanceClient:
             self.protocol.receive(received)
             return
         if self._unsent:
-            with suppress(*WOULD_BLOCK):
+            with suppress(BlockingIOError):
                 self._unsent = self._unsent[self.socket.send(self._unsent[:CHUNK_BYTES]) :]
                 return
         poll = select.poll()

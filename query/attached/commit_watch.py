@@ -61,8 +61,9 @@ class CommitWatch:
             start = max(0, self.offset - OVERLAP_BYTES)
             text, known = os.pread(self.log, READ_BYTES, start), self.offset - start
             self.offset = start + len(text)
-            if b"\0" in text:
-                self.held[EVERY_DATABASE] = self.offset
+            if b"\0" in text:  # a warning may have been freed, so the rest cannot add anything
+                self.held[EVERY_DATABASE] = self.offset = max(end, self.offset)
+                return
             for match in WARNING.finditer(text):
                 if match.end() > known:
                     name = text[max(0, match.start() - 64) : match.start()].rpartition(b" ")[2]

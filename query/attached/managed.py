@@ -2,11 +2,12 @@
 
 Each request is one packet on a new connection to the daemon's socket, and has one reply:
 
-    connect DATABASE   local OFFSET HELD…   with a socket to PostgreSQL, its log and its pidfd; see `CommitWatch`
-                       remote               with a socket that the daemon joins to the primary's node, which watches
-    barrier            passed
+    connect SECONDS DATABASE   local OFFSET HELD…   with a socket to PostgreSQL, its log and its pidfd
+                               remote               with a socket that the daemon joins to the primary's node
+    barrier                    passed
 
-The reply `unavailable TEXT` means that there is no primary that admits clients.
+The reply `unavailable TEXT` means that no primary admitted clients within SECONDS. The answers on a local connection
+must pass a `Gate`; those on a remote one are checked by the daemon of the primary's node.
 """
 
 from __future__ import annotations
@@ -15,12 +16,14 @@ import os
 import socket
 from array import array
 from collections import Counter
+from collections.abc import Awaitable, Callable
 
 import trio
 
 from mesh.dataclass import dataclass
 from query.attached.commit_watch import CommitWatch
-from query.errors import SqlUnavailable
+from query.errors import SqlError, SqlUnavailable
+from query.pgwire.framing import FatalError
 
 WAIT_S = 45.0
 """The time for which a new connection waits for a primary, as during a promotion."""
@@ -31,12 +34,41 @@ HINT = "see `freecloud db postgres status`"
 ALL_HELD = "*"
 
 
+class Gate:
+    """Decides when the answers of one session on the local primary may be forwarded; see `CommitWatch`.
+
+    Args:
+        cleared: The databases whose gates were found open, shared by all gates of one watch. A caller that empties it
+            after receiving an answer may forward that answer as soon as it finds its database there.
+    """
+
+    __slots__ = ("_barrier", "cleared", "database", "watch")
+
+    def __init__(
+        self, watch: CommitWatch, database: str, cleared: set[str], barrier: Callable[[], Awaitable[None]]
+    ) -> None:
+        self.watch, self.database, self.cleared, self._barrier = watch, database, cleared, barrier
+
+    def is_open(self) -> bool:
+        """Check whether the answers that were received before this call may be forwarded."""
+        if is_clear := self.watch.is_clear(self.database):
+            self.cleared.add(self.database)
+        return is_clear
+
+    async def wait(self) -> None:
+        """Wait until the answers that were received before this call may be forwarded, or raise 08006."""
+        try:
+            await self.watch.catch_up(self._barrier)
+        except SqlError as error:
+            raise lost_primary(error.detail) from None
+
+
 @dataclass(frozen=True, slots=True)
 class Route:
     """A connection to the primary on which nothing has been sent."""
 
     socket: socket.socket
-    watch: CommitWatch | None  # None if the primary's node checks the answers
+    gate: Gate | None  # None if the primary's node checks the answers
 
 
 class ManagedServer:
@@ -44,16 +76,16 @@ class ManagedServer:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._watches: dict[int, CommitWatch] = {}  # by the inode of the log
+        self._watches: dict[int, tuple[CommitWatch, set[str]]] = {}  # by the inode of the log
         self._users: Counter[CommitWatch] = Counter()
 
-    async def connect(self, database: str) -> Route:
+    async def connect(self, database: str, wait_s: float) -> Route:
         """Connect to the primary, and wait for one if necessary. The caller must `release` the route.
 
         Raises:
             SqlError: 57P03.
         """
-        words, descriptors = await self._ask(f"connect {database}")
+        words, descriptors = await self._ask(f"connect {wait_s:.3f} {database}")
         connection = socket.socket(fileno=descriptors[0])
         connection.setblocking(False)
         if words[0] == "remote":
@@ -65,19 +97,21 @@ class ManagedServer:
             os.close(process)
         else:
             held = ("" if name == ALL_HELD else name for name in words[2:])
-            self._watches[inode] = CommitWatch(log, process, int(words[1]), held)
-        self._users[self._watches[inode]] += 1
-        return Route(connection, self._watches[inode])
+            self._watches[inode] = CommitWatch(log, process, int(words[1]), held), set()
+        watch, cleared = self._watches[inode]
+        self._users[watch] += 1
+        return Route(connection, Gate(watch, database, cleared, self._barrier))
 
     def release(self, route: Route) -> None:
         route.socket.close()
-        if (watch := route.watch) is not None:
+        if route.gate is not None:
+            watch = route.gate.watch
             self._users[watch] -= 1
             if not self._users[watch]:
                 del self._users[watch], self._watches[os.fstat(watch.log).st_ino]
                 watch.close()
 
-    async def barrier(self) -> None:
+    async def _barrier(self) -> None:
         """Wait until the standby has everything that the primary on this node has committed. Raises 57P03."""
         await self._ask("barrier")
 
@@ -90,18 +124,22 @@ class ManagedServer:
                 room = socket.CMSG_LEN(DESCRIPTORS_MAX * descriptors.itemsize)
                 reply, ancillary, flags, _ = await channel.recvmsg(PACKET_BYTES_MAX, room, socket.MSG_CMSG_CLOEXEC)
         except OSError as error:
-            raise _unavailable(f"This node is not ready for it: {error.strerror}.") from error
+            raise unavailable(f"This node is not ready for it: {error.strerror}.") from error
         for _, _, content in ancillary:
             descriptors.frombytes(content)
         if flags & socket.MSG_CTRUNC:
             for descriptor in descriptors:
                 os.close(descriptor)
-            raise _unavailable("The SQL process has too many open files.")
+            raise unavailable("The SQL process has too many open files.")
         word, _, rest = reply.decode().partition(" ")
         if word in ("", "unavailable"):
-            raise _unavailable(rest or "This node is stopping.")
+            raise unavailable(rest or "This node is stopping.")
         return [word, *rest.split()], descriptors
 
 
-def _unavailable(detail: str) -> SqlUnavailable:
+def lost_primary(detail: str = "") -> FatalError:
+    return FatalError("08006", "lost the connection to the PostgreSQL primary", detail=detail)
+
+
+def unavailable(detail: str) -> SqlUnavailable:
     return SqlUnavailable("57P03", "the PostgreSQL server is not accepting connections", detail=detail, hint=HINT)

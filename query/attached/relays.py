@@ -1,4 +1,4 @@
-"""Tracks the client sessions that this node proxies to external PostgreSQL servers."""
+"""Tracks the client sessions that this node proxies to attached PostgreSQL servers and to the managed one."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from collections.abc import Mapping
 
 import trio
 
-from query.attached.instances import HOLDER, Instance
+from query.attached.instances import HOLDER, MANAGED, Instance
 from query.attached.managed import ManagedServer
-from query.attached.relay import Relay
+from query.attached.managed_relay import ManagedRelay
+from query.attached.relay import AttachedRelay, Relay
 from query.attached.urls import InstanceUrls
 from query.catalog.definitions import INSTANCE_SECRET
 from query.errors import SqlError
@@ -19,7 +20,7 @@ THREADS_MAX = 8
 
 
 class Relays:
-    """Counts sessions proxied to external PostgreSQL servers by role, and ends them when their server is detached."""
+    """Counts the proxied sessions by role, and ends them when their database is detached or dropped."""
 
     def __init__(self, urls: InstanceUrls) -> None:
         self._urls = urls
@@ -37,8 +38,12 @@ class Relays:
         if instance.role == HOLDER:
             what = f'database "{instance.name}" is not currently accepting connections'
             raise SqlError("55000", what, detail="It is attached as a holder of shards.")
-        logins = self._logins.setdefault(instance.secret, trio.CapacityLimiter(THREADS_MAX))
-        relay = Relay(instance, options, self._urls, self._managed, logins, self._cancels, self._roles.__delitem__)
+        relay: Relay
+        if instance.role == MANAGED:
+            relay = ManagedRelay(instance, options, self._roles.__delitem__, self._urls, self._managed)
+        else:
+            logins = self._logins.setdefault(instance.secret, trio.CapacityLimiter(THREADS_MAX))
+            relay = AttachedRelay(instance, options, self._roles.__delitem__, self._urls, logins, self._cancels)
         self._roles[relay] = role
         return relay
 
@@ -46,5 +51,6 @@ class Relays:
         self._logins.pop(secret_name, None)
         for relay in self._roles:
             if relay.instance.id == secret_name.removeprefix(INSTANCE_SECRET):
-                what = f'terminating connection because database "{relay.instance.name}" was detached'
+                how = "dropped" if relay.instance.role == MANAGED else "detached"
+                what = f'terminating connection because database "{relay.instance.name}" was {how}'
                 relay.end(FatalError("57P01", what))

@@ -11,15 +11,49 @@ import ssl
 import time
 from functools import lru_cache
 from ipaddress import ip_address
+from typing import TYPE_CHECKING
 
 from query.attached.address import Address
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
 KEEPALIVE = ((socket.TCP_KEEPIDLE, 30), (socket.TCP_KEEPINTVL, 10), (socket.TCP_KEEPCNT, 3))
 """A server that vanishes without closing an idle connection is noticed after a minute."""
 
-WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+WOULD_BLOCK = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class TlsSocket(ssl.SSLSocket):
+    """A TLS socket that blocks as a plain one does, so that the reactor can watch it.
+
+    It raises `BlockingIOError`, and a short read or write means that the kernel has no more data or room.
+    """
+
+    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
+        data = b""
+        try:
+            while len(data) < buflen and (record := super().recv(buflen - len(data), flags)):
+                data += record
+        except WOULD_BLOCK:
+            if not data:
+                raise BlockingIOError from None
+        except OSError:
+            if not data:  # otherwise the next read fails too
+                raise
+        return data
+
+    def send(self, data: ReadableBuffer, flags: int = 0) -> int:
+        view, sent = memoryview(data), 0
+        try:
+            while sent < len(view):
+                sent += super().send(view[sent:], flags)
+        except WOULD_BLOCK:
+            if not sent:
+                raise BlockingIOError from None
+        return sent
 
 
 def open_socket(address: Address, deadline: float, peer: tuple[str, int] | None = None) -> socket.socket:
@@ -80,6 +114,7 @@ def _offers_tls(connection: socket.socket, address: Address, deadline: float) ->
 @lru_cache(maxsize=8)
 def _context(sslmode: str, roots: str) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.sslsocket_class = TlsSocket
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION
     context.check_hostname = sslmode == "verify-full"

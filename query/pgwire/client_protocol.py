@@ -17,7 +17,7 @@ from query.backend import Notice, TransactionStatus
 from query.errors import SqlError, SqlUnavailable
 from query.pgwire import requests
 from query.pgwire.framing import MessageReader, broken
-from query.pgwire.scram import PLAIN, PLUS, ScramClient
+from query.pgwire.scram import ITERATIONS_MAX, PLAIN, PLUS, ScramClient
 from query.prepared import ResultColumn
 
 UNAVAILABLE = ("57P01", "57P03", "08007")
@@ -89,6 +89,7 @@ class LoginPolicy:
     binding: bytes = b""  # the hash of the server's certificate, for SCRAM-SHA-256-PLUS
     requires_binding: bool = False
     allows_cleartext: bool = False
+    iterations_max: int = ITERATIONS_MAX  # of SCRAM
 
 
 DEFAULT_POLICY = LoginPolicy()
@@ -184,7 +185,9 @@ class ClientProtocol:
     def _first_proof(self, code: int, challenge: bytes, is_bindable: bool) -> bytes:
         if is_bindable or (code == 10 and PLAIN.encode() in challenge.split(b"\0")):
             binding = self._policy.binding if is_bindable else b""
-            self._scram = ScramClient(self._password, nonce=self._nonce, binding=binding)
+            self._scram = ScramClient(
+                self._password, nonce=self._nonce, binding=binding, iterations_max=self._policy.iterations_max
+            )
             first = self._scram.first()
             return (PLUS if is_bindable else PLAIN).encode() + b"\0" + INT32.pack(len(first)) + first
         if code == 5:

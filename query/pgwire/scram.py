@@ -12,6 +12,7 @@ import hmac
 import stringprep
 import unicodedata
 from base64 import b64decode, b64encode
+from functools import lru_cache
 from hashlib import pbkdf2_hmac, sha256
 
 from mesh.dataclass import dataclass
@@ -157,8 +158,10 @@ class ScramClient:
         binding: The hash of the server's certificate, for channel binding.
     """
 
-    def __init__(self, password: str, *, nonce: bytes, binding: bytes = b"") -> None:
-        self._password = password
+    def __init__(
+        self, password: str, *, nonce: bytes, binding: bytes = b"", iterations_max: int = ITERATIONS_MAX
+    ) -> None:
+        self._password, self._iterations_max = password, iterations_max
         self._nonce = _text(nonce)
         self._header = f"p={BINDING},," if binding else "n,,"
         self._binding = binding
@@ -174,9 +177,9 @@ class ScramClient:
         nonce, iterations = attributes.get("r", ""), attributes.get("i", "")
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce) or not iterations.isdigit():
             raise _malformed("malformed SCRAM message")
-        if not 0 < int(iterations[:10]) <= ITERATIONS_MAX:
+        if not 0 < int(iterations[:10]) <= self._iterations_max:
             raise _malformed("the server requested too many SCRAM-SHA-256 iterations")
-        salted = _salted(self._password, _decoded(attributes.get("s", "")), int(iterations))
+        salted = _salted_again(self._password, _decoded(attributes.get("s", "")), int(iterations))
         bare = f"c={_text(self._header.encode() + self._binding)},r={nonce}"
         signed = f"n=,r={self._nonce},{text},{bare}".encode()
         client_key = _mac(salted, b"Client Key")
@@ -223,6 +226,10 @@ def prepared(password: str) -> str:
 
 def _salted(password: str, salt: bytes, iterations: int) -> bytes:
     return pbkdf2_hmac("sha256", prepared(password).encode(), salt, iterations)
+
+
+_salted_again = lru_cache(maxsize=64)(_salted)
+"""A relay logs in with the same password for each of its clients. RFC 5802, section 5.1, allows this cache."""
 
 
 def _mac(key: bytes, message: bytes) -> bytes:

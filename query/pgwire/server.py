@@ -37,7 +37,7 @@ from query.pgwire.protocol import CancelRequest, ServerProtocol, SslRequest, Sta
 from query.pgwire.scram import NONCE_BYTES, WRONG_PASSWORD
 from query.pgwire.socket_transport import LAST_WORD_S, SocketTransport
 from query.pgwire.statements import CodecCache
-from query.pgwire.transport import ClientGone, ClientTransport, Stalled
+from query.pgwire.transport import ClientGone, Stalled
 
 if TYPE_CHECKING:
     from query.channel.spans import SpanQueue
@@ -62,7 +62,7 @@ class RelayedSession(ABC):
         """Log in to that server, and return the session's process id there."""
 
     @abstractmethod
-    async def run(self, protocol: ServerProtocol, line: ClientTransport, key: bytes) -> None:
+    async def run(self, protocol: ServerProtocol, line: SocketTransport, key: bytes) -> None:
         """Finish the client's login with this cancel key, and forward both ways. Raises the reason for the end."""
 
     @abstractmethod
@@ -273,7 +273,8 @@ class PgServer:
         """Clients see the other server's process id, as `pg_backend_pid` and NOTIFY report it, but our cancel key."""
         key = None
         try:
-            key = await session.connect(), secrets.randbits(32)
+            with line.while_connected():
+                key = await session.connect(), secrets.randbits(32)
             self._relayed[key] = session
             await session.run(protocol, line, replies.backend_key(*key))
         finally:

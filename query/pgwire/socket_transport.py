@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from math import inf
 
@@ -77,6 +78,39 @@ class SocketTransport:
         except OSError as error:  # the kernel watches no more connections for this user
             raise ClientGone from error
 
+    def reactor_stream(self) -> ReactorStream:
+        """Return the stream, for a caller that serves it in callbacks. That caller must heed `ending`."""
+        if not isinstance(self._stream, ReactorStream):
+            raise FatalError("0A000", "this node cannot relay to a PostgreSQL server, because its system has no epoll")
+        return self._stream
+
+    @property
+    def ending(self) -> FatalError | None:
+        """The error for the client, once `end` has been called."""
+        if not self._is_ending:
+            return None
+        return self._why or FatalError("57P01", "terminating connection due to administrator command")
+
+    @contextmanager
+    def while_connected(self) -> Iterator[None]:
+        """Cancel a block that does not read from the client, and raise, if the client leaves or `end` is called."""
+        stream = self.reactor_stream()
+
+        def look() -> None:
+            if stream.ending:  # a client that has only closed its sending side gets a moment
+                scope.deadline = min(scope.deadline, trio.current_time() + LAST_WORD_S)
+
+        if not self._is_ending:
+            with trio.CancelScope() as scope:
+                self._waiting, stream.on_ready = scope, look
+                try:
+                    look()
+                    yield
+                    return
+                finally:
+                    self._waiting = stream.on_ready = None
+        raise self.ending or ClientGone
+
     def call_when_gone(self, on_gone: Callable[[], None]) -> None:
         """Have this called once if the client goes while nobody waits for it, where that can be noticed."""
         self._on_gone = on_gone
@@ -122,10 +156,8 @@ class SocketTransport:
             raise ClientGone from error
         finally:
             self.is_receiving = False
-        if piece is None and not self._is_ending:
-            raise ClientIdleTimeout
         if piece is None:
-            raise self._why or FatalError("57P01", "terminating connection due to administrator command")
+            raise self.ending or ClientIdleTimeout
         if not piece:
             raise ClientGone
         return piece
@@ -143,7 +175,7 @@ class SocketTransport:
         self._is_ending, self._why = True, why
         if isinstance(self._stream, ReactorStream):
             self._stream.interrupt()
-        elif self._waiting is not None:
+        if self._waiting is not None:
             self._waiting.cancel()
 
     async def say_last(self, block: bytes) -> None:

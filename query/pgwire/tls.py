@@ -131,6 +131,9 @@ class EncryptedReactorStream(ReactorStream):
         self.unsent += self._session.encrypt(data)  # before any checkpoint, because no record may be lost
         return await super().send_before(b"", deadline)
 
+    def push(self, block: bytes) -> bool:
+        return super().push(self._session.encrypt(block))
+
     def send_soon(self, block: bytes) -> bool:
         if len(block) > SOON_BYTES_MAX or not super().send_soon(b""):
             return False

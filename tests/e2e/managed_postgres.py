@@ -47,3 +47,8 @@ def wait_for_copies(mesh: Cluster, count: int) -> list[Daemon]:
 def connect(node: Daemon, database: str = "first", **options) -> psycopg.Connection:
     """Connect through a node as its owner, in autocommit mode."""
     return psycopg.connect(socket_url(Home(node.home)), dbname=database, autocommit=True, **options)
+
+
+def programs_of(node: Daemon) -> Path:
+    """Return the `bin` directory of the PostgreSQL that a node has installed."""
+    return next(node.home.glob("**/bin/pgbench")).parent

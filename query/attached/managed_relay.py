@@ -1,0 +1,134 @@
+"""Logs a client's session in to the primary of the managed PostgreSQL server, and waits for one during a promotion.
+
+The login uses no thread, so any number of clients can wait for a primary that hangs.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+import trio
+
+from mesh.http.streams import SocketByteStream
+from query.attached.address import Address, parse_url
+from query.attached.client import CHUNK_BYTES, LOGIN_BYTES_MAX
+from query.attached.managed import WAIT_S, ManagedServer, Route, lost_primary, unavailable
+from query.attached.relay import Login, Relay
+from query.attached.urls import ARRIVAL_S, InstanceUrls
+from query.backend import Notice
+from query.catalog.definitions import Instance
+from query.errors import SqlError
+from query.pgwire import requests
+from query.pgwire.client_protocol import ClientProtocol, Failed, LoginPolicy, Ready, ServerNotice
+from query.pgwire.framing import FatalError
+from query.pgwire.scram import ITERATIONS, NONCE_BYTES, WRONG_PASSWORD
+
+FIRST_LOGIN_S = 5.0
+"""A login that takes longer starts again, because another member may be the primary by then. The time doubles."""
+
+AGAIN_S = 0.1
+REPLY_S = 0.5
+"""The daemon's wait ends this much earlier than the client's, so that the client gets its reason."""
+
+PASSING = ("08006", "57P01", "57P02", "57P03")
+"""The errors of a server that stops or starts."""
+
+POLICY = LoginPolicy(iterations_max=ITERATIONS)
+"""The password is hashed in the event loop, and a role can change its own verifier to one that takes longer."""
+
+
+class ManagedRelay(Relay):
+    """A session on the managed server."""
+
+    def __init__(
+        self,
+        instance: Instance,
+        options: Mapping[str, str],
+        on_close: Callable[[Relay], None],
+        urls: InstanceUrls,
+        server: ManagedServer,
+    ) -> None:
+        super().__init__(instance, options, on_close)
+        self._urls, self._server = urls, server
+        self._route: Route | None = None
+
+    async def _log_in(self) -> Login:
+        failure: SqlError = unavailable("The primary does not answer.")
+        limit_s = FIRST_LOGIN_S
+        with trio.move_on_after(WAIT_S) as waiting:
+            address = await self._address()
+            while (left_s := waiting.deadline - trio.current_time() - REPLY_S) > 0:
+                try:
+                    self._route = await self._server.connect(self.instance.database, left_s)
+                    with trio.move_on_after(limit_s):
+                        return await _authenticate(self._route, address, self._settings)
+                    failure, limit_s = unavailable("The primary does not answer."), 2 * limit_s
+                except SqlError as error:
+                    if error.sqlstate not in PASSING:
+                        raise _refusal(error) from None
+                    failure = error if self._route is None else unavailable(f"The last login failed: {error.what}.")
+                self._release()
+                await trio.sleep(AGAIN_S)
+        raise FatalError(failure.sqlstate, failure.what, detail=failure.detail, hint=failure.hint)
+
+    async def _address(self) -> Address:
+        for _ in range(round(ARRIVAL_S / AGAIN_S)):
+            if self._urls.has(self.instance):
+                return parse_url(self._urls.get(self.instance))
+            await trio.sleep(AGAIN_S)
+        raise unavailable(f'This node has no password for "{self.instance.name}", which may have been dropped.')
+
+    async def _send_cancel(self, login: Login, timeout_s: float) -> None:
+        route = await self._server.connect(self.instance.database, timeout_s)
+        try:
+            with suppress(OSError):
+                stream = SocketByteStream(route.socket)
+                await stream.send_all(requests.cancel(login.protocol.process, login.protocol.key))
+                await stream.receive_some(1)  # the server closes the connection once it has acted
+        finally:
+            self._server.release(route)
+
+    def _release(self) -> None:
+        route, self._route = self._route, None
+        if route is not None:
+            self._server.release(route)
+
+    def _lost(self) -> FatalError:
+        return lost_primary()
+
+
+async def _authenticate(route: Route, address: Address, settings: dict[str, str]) -> Login:
+    nonce = secrets.token_bytes(NONCE_BYTES)
+    protocol = ClientProtocol(
+        address.user, address.database, settings, password=address.password, nonce=nonce, policy=POLICY
+    )
+    stream, received_bytes = SocketByteStream(route.socket), 0
+    notices: list[Notice] = []
+    while not isinstance(event := protocol.next_event(), Ready):
+        if isinstance(event, Failed):
+            raise event.error
+        if isinstance(event, ServerNotice):
+            notices.append(event.notice)
+        elif event is None:
+            try:
+                if output := protocol.take_output():
+                    await stream.send_all(output)
+                chunk = await stream.receive_some(CHUNK_BYTES)
+            except OSError:
+                chunk = b""
+            if not chunk:
+                raise lost_primary()
+            if (received_bytes := received_bytes + len(chunk)) > LOGIN_BYTES_MAX:
+                raise SqlError("08P01", f"the PostgreSQL server sent over {LOGIN_BYTES_MAX} bytes during the login")
+            if route.gate is not None and not route.gate.is_open():  # the client sees settings, notices and errors
+                await route.gate.wait()
+            protocol.receive(chunk)
+    return Login(route.socket, protocol, notices, route.gate)
+
+
+def _refusal(error: SqlError) -> FatalError:
+    if error.sqlstate == WRONG_PASSWORD:  # the client must not mistake this for a refusal of its own password
+        return FatalError("08001", "this node cannot log in to the PostgreSQL server", detail=error.what)
+    return FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint)

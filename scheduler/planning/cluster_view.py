@@ -31,4 +31,6 @@ def look(
         stops=dict(state.runs.stops),
         volumes=dict(state.volumes.apps),
         volume_outcomes=state.volumes.outcomes,
+        postgres_primary=state.postgres.server.primary.node if state.postgres.server else None,
+        postgres_owners={name: database.app for name, database in state.postgres.databases.items()},
     )

@@ -44,6 +44,7 @@ class NodeAllocation:
     mesh_level: int = UNTRUSTED_APPS_LEVEL
     may_sleep: bool = False
     is_asleep: bool = False
+    postgres_owners: Mapping[str, str] = field(default_factory=dict)  # as in the view, if it has the primary
     cpu_used: float = 0.0
     memory_used_bytes: int = 0
     disk_used_bytes: int = 0
@@ -83,6 +84,7 @@ def empty_room(view: ClusterView, member: Member) -> NodeAllocation:
         view.mesh_level,
         may_sleep=node_id in view.sleepers,
         is_asleep=view.is_asleep(node_id),
+        postgres_owners=view.postgres_owners if node_id == view.postgres_primary else {},
     )
 
 

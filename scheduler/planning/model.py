@@ -136,6 +136,8 @@ class ClusterView:
     stops: Mapping[str, LastStop] = field(default_factory=dict)  # by app
     volumes: Mapping[str, AppVolumes] = field(default_factory=dict)  # by app
     volume_outcomes: tuple[Outcome, ...] = ()
+    postgres_primary: NodeId | None = None  # the node with the managed server's primary
+    postgres_owners: Mapping[str, str] = field(default_factory=dict)  # its databases, each with its app or ""
 
     def is_stopped(self, app: str) -> bool:
         return app in self.stops and self.stops[app].is_stopped

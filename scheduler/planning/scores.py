@@ -47,9 +47,16 @@ def used_here(room: NodeAllocation, wish: PlacementRequest) -> list[str]:
     return sorted({app for _, app in wish.manifest.network.uses if app != wish.app and room.apps[app] > 0})
 
 
+def near_database(room: NodeAllocation, wish: PlacementRequest) -> float:
+    """Rate the node with the PostgreSQL primary 1 if the release uses that server."""
+    engine, owner = wish.manifest.engine, wish.manifest.database_app
+    return float(engine in room.postgres_owners if engine else bool(owner) and owner in room.postgres_owners.values())
+
+
 SCORES: tuple[tuple[float, Score], ...] = (
     (3.0, free_memory),  # what kills when it runs out
     (3.0, near_services),  # a local connection is direct, and a remote one passes through two daemons
+    (3.0, near_database),  # likewise
     (2.0, free_cpu),
     (1.0, few_replicas),
     (0.5, idle),  # coarse and late, hence light

@@ -1,7 +1,10 @@
-"""Placement of apps with `uses`."""
+"""Placement of apps with `uses` or a database on the managed server."""
 
 from dataclasses import replace
 
+import pytest
+
+from consensus.ledger.records import SecretRecord
 from scheduler.manifest.manifest import AppKind, Manifest, Network
 from tests.unit.scheduler.cluster import Cluster, member
 
@@ -43,3 +46,28 @@ def test_a_node_that_cannot_connect_apps_is_skipped_and_the_reason_is_given():
     cluster.unable = {node}
     cluster.settle()
     assert [each.node != node for each in cluster.of("web")] == [True]
+
+
+class PostgresCluster(Cluster):
+    primary = None
+
+    def view(self):
+        return replace(super().view(), postgres_primary=self.primary, postgres_owners={"shop": "shop", "copy": ""})
+
+
+@pytest.mark.parametrize("secrets", [("database:shop",), ("database:web", "database:engine:copy")])
+def test_a_replica_starts_beside_the_postgres_primary_and_stays_after_a_failover(secrets):
+    cluster = PostgresCluster()
+    for number in (1, 2, 3):
+        cluster.join(member(number))
+    cluster.deploy(Manifest("other", "serve"))
+    cluster.settle()
+    busy = cluster.primary = cluster.of("other")[0].node
+    cluster.facts.secrets.update({name: SecretRecord(name, 1, b"", 0) for name in secrets})
+    cluster.deploy(Manifest("web", "serve", secrets=secrets))
+    cluster.settle()
+    placed = cluster.of("web")
+    assert [(each.node, each.reason.endswith("PostgreSQL primary")) for each in placed] == [(busy, True)]
+    cluster.primary = next(node for node in cluster.machines if node != busy)
+    cluster.settle()
+    assert cluster.of("web") == placed

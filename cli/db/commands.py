@@ -13,7 +13,15 @@ from cli.db import attach, migrate, shards
 from cli.db.dialects import takes_dialect, translated
 from cli.db.formulas import escape_formulas
 from cli.db.postgres import commands as postgres
-from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, common_to_sql, mistake_in, place_of
+from cli.db.statements import (
+    TABLES,
+    TABLES_IN_DETAIL,
+    add_extension_hint,
+    check_text,
+    common_to_sql,
+    mistake_in,
+    place_of,
+)
 from cli.db.text_input import stdin_lines
 from cli.options import client_of, verb, verbose, verbs
 from mesh.errors import FreecloudError, UnreachableError, UsageError
@@ -151,6 +159,7 @@ def _show(options: argparse.Namespace, text: str, parameters: list[str] | None) 
             if part["tag"] is not None and not table.rows:
                 output.note("no rows" if part["tag"] == "SELECT 0" else part["tag"])
     except FreecloudError as error:
+        add_extension_hint(error, options)
         if place := mistake_in(text, error):
             output.block(place)
         raise

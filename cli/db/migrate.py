@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from cli import output
 from cli.db.dialects import takes_dialect, translated
 from cli.db.scripts import statements_in
-from cli.db.statements import carry_out, mistake_at, position_of
+from cli.db.statements import add_extension_hint, carry_out, mistake_at, position_of
 from mesh.errors import ConflictError, FreecloudError, MissingError, UsageError
 from mesh.text_files import decode_text
 
@@ -152,7 +152,7 @@ def _make_table(options: argparse.Namespace) -> None:
     try:
         carry_out(options, CREATE)
     except FreecloudError as error:
-        if error.stable_code != "sql.42P07":  # IF NOT EXISTS does not see one that another run makes at this moment
+        if error.stable_code not in ("sql.42P07", TAKEN):  # IF NOT EXISTS misses one that another run is creating
             raise
 
 
@@ -175,6 +175,7 @@ def _do(options: argparse.Namespace, step: Step, begin: str, text: str) -> None:
             raise ConflictError(
                 f"another client is applying {step.name}", hint="try again when it has finished"
             ) from error
+        add_extension_hint(error, options)
         output.note(f"in {step.name}:")
         if not options.dialect and (position := position_of(error)) > len(before):
             output.block(mistake_at(step.text, position - len(before)))

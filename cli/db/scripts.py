@@ -1,10 +1,11 @@
-"""Splits a SQL script into statements at semicolons outside strings, quoted identifiers and comments."""
+"""Splits a SQL script into statements at semicolons outside strings, quoted identifiers, comments and routines."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 
 LETTER = r"[^\x00-@\[-^`{-\x7f]"
 """A to Z, the underscore, and all beyond ASCII."""
@@ -55,7 +56,7 @@ def statements_in(lines: Iterable[str]) -> Iterator[Statement]:
         start = at = 0
         while found := TOKEN.search(line, _behind(opened, line, at)):
             token, at = found[0], found.end()
-            if token == ";":
+            if token == ";" and not _is_in_routine(words):
                 yield Statement("".join(pieces) + line[start:at], tuple(words))
                 pieces, words, start = [], [], at
             elif not token.startswith(("--", "/*")):
@@ -64,6 +65,13 @@ def statements_in(lines: Iterable[str]) -> Iterator[Statement]:
                 opened.append(token)
         pieces.append(line[start:])
     yield Statement("".join(pieces), (*words, *opened))
+
+
+def _is_in_routine(words: list[str]) -> bool:
+    """Return whether a statement ends inside the BEGIN ATOMIC body of a function or a procedure."""
+    if words[:1] != ["create"] or ("begin", "atomic") not in pairwise(words):
+        return False
+    return words[-2:] not in ([";", "end"], ["atomic", "end"]) and not {"function", "procedure"}.isdisjoint(words[1:4])
 
 
 def _behind(opened: list[str], line: str, at: int) -> int:

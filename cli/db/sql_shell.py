@@ -19,9 +19,10 @@ from pathlib import Path
 
 from cli import output
 from cli.db.backup import OWNER, session_of
+from cli.db.other_engines import is_freecloud
 from cli.db.result_table import ResultTable
 from cli.db.scripts import statements_in
-from cli.db.statements import TABLES, TABLES_IN_DETAIL, check_text, mistake_in
+from cli.db.statements import TABLES, TABLES_IN_DETAIL, add_extension_hint, check_text, mistake_in
 from cli.db.text_input import stdin_lines
 from cli.options import home_of
 from daemon.sql.query_parts import READERS, ResultBatcher
@@ -81,6 +82,7 @@ class _Shell:
     def __init__(self, options: argparse.Namespace) -> None:
         self._options = options
         self._session = session_of(options)
+        self._is_built_in = not options.database or is_freecloud(self._session.rows)
         self._is_person = sys.stdin.isatty()
         self._script = stdin_lines()
         self._names: list[str] | None = None
@@ -135,7 +137,7 @@ class _Shell:
     def _command(self, line: str) -> int:
         word, _, name = line.rstrip("; ").partition(" ")
         if word == "\\d":
-            tables = TABLES_IN_DETAIL if self._options.json else TABLES
+            tables = TABLES_IN_DETAIL if self._options.json and self._is_built_in else TABLES
             return self._carry_out(COLUMNS.format(name.replace("'", "''")) if name else tables)
         if word != "\\?":
             output.note(f"unknown command {word}")
@@ -187,6 +189,7 @@ class _Shell:
             output.note("the transaction is aborted; end it with ROLLBACK")
 
     def _tell(self, text: str, error: FreecloudError) -> int:
+        add_extension_hint(error, self._options)
         if place := mistake_in(text, error):
             output.block(place)
         return output.fail(error)

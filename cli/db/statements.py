@@ -62,6 +62,14 @@ def carry_out(options: argparse.Namespace, text: str) -> list[list[str | int | f
     return [row for part in lines for row in part["rows"]]
 
 
+def add_extension_hint(error: FreecloudError, options: argparse.Namespace) -> None:
+    """If PostgreSQL refused to create an extension, say how to get it on the managed server."""
+    found = re.fullmatch(r'permission denied to create extension "([a-z0-9_-]+)"', error.what)
+    if found and options.database:
+        command = f"freecloud db postgres create {options.database} --extension {found[1]}"
+        error.hint = f"on the mesh's own PostgreSQL, run `{command}`"
+
+
 def mistake_in(text: str, error: FreecloudError) -> str:
     """The line of the statement that the error is about, with a mark below the place; "" if none is known."""
     position = position_of(error)

@@ -62,6 +62,12 @@ def test_only_the_begin_and_commit_of_a_step_are_left_out(inner: str) -> None:
     assert as_one_transaction("1.sql", f"BEGIN;{kept}/**/end") == ("BEGIN", f"      {kept}       ")
 
 
+@pytest.mark.parametrize("body", ["", "SELECT CASE WHEN true THEN 1 END; SELECT 2;"])
+def test_the_end_of_a_routine_is_not_taken_for_a_commit(body: str) -> None:
+    routine = f"CREATE OR REPLACE PROCEDURE p() BEGIN ATOMIC {body} END;"
+    assert as_one_transaction("1.sql", f"{routine}END;") == ("BEGIN", f"{routine}    ")
+
+
 def test_a_step_keeps_its_isolation_and_cannot_be_rolled_back() -> None:
     begin, _ = as_one_transaction("1.sql", "START TRANSACTION ISOLATION LEVEL SERIALIZABLE; COMMIT")
     assert begin == "BEGIN isolation level serializable"

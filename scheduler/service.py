@@ -135,7 +135,7 @@ class Scheduler:
         draft = await self.draft(wanted, deadline=deadline) if isinstance(wanted, str) else wanted
         manifest = replace(draft.manifest, packages=replace(draft.manifest.packages, lock_id=lock_id))
         await self._ledger.read_barrier(deadline=deadline)  # the scale or a secret may just have been set elsewhere
-        self._check(manifest)
+        self.check(manifest)
         check_binding(self._ledger.state, manifest)
         if not isinstance(bundle, str):
             bundle = (await self._store.put(bundle)).bundle
@@ -317,7 +317,7 @@ class Scheduler:
     async def plan(self, manifest_text: str, *, deadline: float) -> Forecast:
         """What a deploy of this manifest would do if all goes well, and why; nothing is proposed."""
         manifest = with_pending_secrets(parse_manifest(manifest_text), self._ledger.state.secrets)
-        self._check(manifest)
+        self.check(manifest)
         return forecast_deploy(look(trio.current_time(), self._ledger.state, self._sights()), manifest)
 
     def why(self, app: str) -> Explanation:
@@ -412,7 +412,8 @@ class Scheduler:
         mesh = self._ledger.state.mesh
         return 0 if mesh is None else mesh.feature_level
 
-    def _check(self, manifest: Manifest) -> None:
+    def check(self, manifest: Manifest) -> None:
+        """Refuse a manifest that needs a feature level, a database, a port or a secret that it cannot have."""
         fit_to_level(manifest, self._level())
         check_shared_database(self._ledger.state, manifest)
         if taken := self._ledger.state.ports.check_claim(manifest.name, dict(manifest.network.publish)):

@@ -50,7 +50,7 @@ def connection_limit(max_connections: int, databases: int) -> int:
 
 async def keep_roles(context: PostgresContext, running: Callable[[str], RunningMember | None]) -> None:
     """Correct the roles whenever this node has the primary, until cancelled."""
-    wait = context.core.pulse.reader()
+    wait, problem = context.core.pulse.reader(), ""
 
     def primary() -> RunningMember | None:
         member = None if context.server is None else running(context.server.primary.id)
@@ -67,8 +67,15 @@ async def keep_roles(context: PostgresContext, running: Callable[[str], RunningM
                         with trio.fail_after(STATEMENT_S):
                             await _correct(context, session)
                         await trio.sleep(CHECK_S)
-            except (FreecloudError, trio.TooSlowError):
-                pass  # the server has stopped or is stuck, which its member reports
+            except (FreecloudError, trio.TooSlowError) as error:
+                # Otherwise the server has stopped or is stuck, which its member reports.
+                if (
+                    isinstance(error, SqlError)
+                    and not error.sqlstate.startswith(("08", "57"))
+                    and error.what != problem
+                ):
+                    problem = error.what
+                    context.core.events.add("postgres.failed", f"cannot check the roles of PostgreSQL: {problem}")
         await trio.sleep(CHECK_S)
 
 

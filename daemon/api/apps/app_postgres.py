@@ -29,7 +29,7 @@ from daemon.sql.replica_secrets import role_of
 from daemon.web.answers import Emit
 from gossip.record import ReplicaHealth
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
-from scheduler.manifest.manifest import Manifest, decode_manifest, fit_to_level
+from scheduler.manifest.manifest import Manifest, decode_manifest
 from scheduler.volumes.tools.workers import background
 
 REPEAT_S = 15.0
@@ -39,7 +39,7 @@ REPEAT_S = 15.0
 async def check_postgres(services: Services, manifest: Manifest) -> None:
     """Refuse a manifest that asks for PostgreSQL or its extensions if the app cannot have them. Changes nothing."""
     state, app, context = services.ledger.state, manifest.name, services.postgres.node.context
-    fit_to_level(manifest, state.mesh.feature_level if state.mesh else 0)
+    services.scheduler.check(manifest)  # before the download and the binding, which a refused deploy does not undo
     if state.postgres.database_of(app) is not None:
         return
     if not manifest.wants_postgres:

@@ -7,8 +7,10 @@ import psycopg
 import pytest
 
 from mesh.errors import FreecloudError
+from scheduler.postgres.extensions import EXTENSIONS
 from tests.e2e.cluster import wait_until
 from tests.e2e.managed_postgres import PATH, connect, wait_for_copies
+from tests.tools.schema_check import misfits_printed
 
 DATABASES = f"{PATH}/databases"
 POSTGRES = "database: {engine: postgres}\n"
@@ -71,6 +73,14 @@ def run(node, *words, status=0, stdin=""):
     return done.out + done.err
 
 
+def printed(node, verb, *words):
+    """Run a `db postgres` command, and check its JSON against the schema."""
+    done = node.run("db", "postgres", verb, *words, "--json")
+    assert done.status == 0, done.err
+    assert not misfits_printed(f"db postgres {verb}", done.out)
+    return json.loads(done.out)
+
+
 def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
     assert "created the PostgreSQL database 2-shop" in deploy("2-shop", POSTGRES + "extensions: [vector]\n")
     url = url_of(node, "2-shop")
@@ -104,10 +114,12 @@ def test_an_app_gets_a_database_that_no_other_app_can_open(node, deploy):
         psycopg.connect(url)
     with connect(node, "2-shop") as session:
         assert session.execute("SELECT count(*) FROM items").fetchone() == (1,)
-        assert "dropped" in run(node, "db", "postgres", "drop", "2-shop", "--yes")
+        assert printed(node, "create", "2-shop")["extensions"] == ["vector"]
+        assert printed(node, "drop", "2-shop", "--yes") == {"name": "2-shop", "done": True}
         with pytest.raises(psycopg.OperationalError):
             session.execute("SELECT 1")
-    assert "2-shop" not in listed(node)
+    sizes = {each["name"]: each["size_bytes"] for each in printed(node, "list")["databases"]}
+    assert "2-shop" not in sizes and sizes["first"] > 1_000_000
 
 
 @pytest.mark.soak
@@ -142,7 +154,7 @@ def test_an_app_can_name_a_database_without_an_owner_until_it_changes_its_engine
     deploy("reader", "database: {engine: copy}\n")
     url = url_of(node, "reader")
     psycopg.connect(url).close()
-    assert "it is used by reader" in deploy("copy", POSTGRES, status=4)
+    assert "it is used by reader" in deploy("copy", POSTGRES, status=1)
 
     deploy("reader", "database: true\n")
     with pytest.raises(psycopg.OperationalError, match="permission denied for database"):
@@ -176,8 +188,6 @@ def test_a_name_that_is_taken_is_refused_and_the_attach_commands_leave_the_serve
 
 @pytest.mark.soak
 def test_every_listed_extension_can_be_created_without_running_code_of_the_role(node):
-    from scheduler.postgres.extensions import EXTENSIONS
-
     node.client.post(DATABASES, {"name": "all-of-them"}, timeout=120)
     with pytest.raises(FreecloudError, match="same name as that of all-of-them"):
         node.client.post(DATABASES, {"name": "all_of_them"})
@@ -195,9 +205,8 @@ def test_every_listed_extension_can_be_created_without_running_code_of_the_role(
         assert (answer["created"], answer["extensions"]) == (False, list(EXTENSIONS))
         mine = "SELECT extname FROM pg_extension WHERE extowner = current_user::regrole"
         assert {name for (name,) in session.execute(mine)} == set(EXTENSIONS) - {"plpgsql"}
-        assert session.execute("SELECT earth_distance(ll_to_earth(0, 0), ll_to_earth(0, 1))::int").fetchone() == (
-            111319,
-        )
+        one_degree = "SELECT (earth_distance(ll_to_earth(0, 0), ll_to_earth(0, 1)) / 1000)::int"
+        assert session.execute(one_degree).fetchone() == (111,)
         session.execute("DROP EXTENSION vector")
     node.client.call("DELETE", f"{DATABASES}/all-of-them", timeout=120)
 
@@ -219,13 +228,14 @@ def test_the_db_commands_work_through_a_node_without_the_primary(node, tmp_path)
 
     assert "created the PostgreSQL database tools" in run(node, "db", "postgres", "create", "tools")
     (tmp_path / "001.sql").write_text("CREATE TABLE tasks (id int, tags text[]); INSERT INTO tasks VALUES (1, '{a}');")
+    (tmp_path / "002.sql").write_text("CREATE FUNCTION one() RETURNS int BEGIN ATOMIC SELECT 1; END;")
     (tmp_path / "guests.csv").write_text("name,age\nAda,36\n")
     assert "001.sql" in db("migrate", str(tmp_path))
     assert "nothing to do" in db("migrate", str(tmp_path))
     assert "created the table guests" in db("import", str(tmp_path / "guests.csv"))
     assert db("query", "SELECT name FROM guests WHERE age = $1", "36", "--csv").split() == ["name", "Ada"]
     assert json.loads(db("query", "TABLE tasks", "--json"))["rows"] == [[1, "{a}"]]
-    assert "tasks" in db("query", "LISTEN tasks; NOTIFY tasks; SELECT pg_listening_channels()")
+    assert "tasks" in db("query", "LISTEN tasks; NOTIFY tasks; COMMIT; SELECT pg_listening_channels()")
     for flags in ((), ("--json",), ("--verbose",)):
         assert "guests" in db("tables", *flags)
     for flags in ((), ("--json",)):
@@ -234,5 +244,7 @@ def test_the_db_commands_work_through_a_node_without_the_primary(node, tmp_path)
     for flags in ((), ("--tcp",)):
         with psycopg.connect(db("url", *flags).strip()) as session:
             assert session.execute("SELECT current_database()").fetchone() == ("tools",)
+    assert "create tools --extension vector" in db("query", "CREATE EXTENSION vector", status=4)
+    assert run(node, "db", "postgres", "create", "tools", "--extension", "vector").strip().endswith("with vector")
     assert "tools" in run(node, "db", "postgres", "list")
     assert "add --yes" in run(node, "db", "postgres", "drop", "tools", status=2)

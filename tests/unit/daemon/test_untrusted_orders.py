@@ -9,11 +9,13 @@ from unittest.mock import MagicMock
 import msgpack
 import pytest
 
+from consensus.ledger.postgres_records import Database
 from consensus.ledger.records import ReleaseState
 from daemon.edge.untrusted.held_orders import HeldOrders
 from daemon.edge.untrusted.order_contents import orders_for
 from daemon.edge.untrusted.orders import ORDERS, Orders, OrdersVersion, PublicApp
 from daemon.edge.untrusted.remote_apps import FETCHES_MAX, RemoteApps
+from daemon.sql.replica_secrets import replica_variables
 from mesh.errors import DamagedError, ExhaustedError, MissingError, RefusedError, UnavailableError
 from mesh.rpc.server import Caller, RpcServer
 from scheduler.bundles.transfer import FetchBundle
@@ -48,6 +50,18 @@ def test_a_hosted_node_gets_the_secrets_of_its_own_hosted_replicas_only():
     assert dict(orders.secrets).keys() == {"KEY", "database:shop", "env:shop"}
     assert ORDERS.decode(ORDERS.encode(orders), Orders) == orders
     assert "value of" not in repr(orders)
+
+
+def test_a_hosted_replica_gets_the_bound_database_as_an_engine():
+    state = three_members()
+    set_secrets(state, "KEY", "database:shop")
+    state.postgres._databases["shop"] = Database("shop", "shop")
+    assign(state, SHOP, HOSTED)
+    assign(state, SHOP, PLAIN)
+    orders = orders_for(state, HOSTED, decrypt)
+    values = {name: dict(orders.secrets)[name].decode() for name in orders.replicas[0].secrets}
+    assert replica_variables(values, "127.0.0.1:5432")["FREECLOUD_DB_NAME"] == "shop"
+    assert orders_for(state, PLAIN, decrypt).secrets == ()
 
 
 def test_a_node_that_is_not_hosted_gets_no_secret_whatever_is_assigned_to_it():

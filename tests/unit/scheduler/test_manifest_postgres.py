@@ -1,0 +1,79 @@
+"""`database: {engine: postgres}` and `extensions` in app.yaml, and the database that each release gets."""
+
+from dataclasses import replace
+
+import msgpack
+import pytest
+
+from consensus.ledger.postgres_records import Database
+from consensus.ledger.records import Release
+from mesh.errors import ManifestError, MissingError, RefusedError, UpgradeNeeded
+from scheduler.manifest.drafts import draft_change
+from scheduler.manifest.manifest import POSTGRES_LEVEL, decode_manifest, encode_manifest, fit_to_level
+from scheduler.manifest.manifest_reader import parse
+from scheduler.shared_databases import apps_on_database, check_binding, check_shared_database, database_name
+from tests.unit.daemon.untrusted_mesh import TRUSTED, assign, three_members
+
+APP = "name: shop\ncommand: run\n"
+POSTGRES = "database: {engine: postgres}\n"
+NESTED = "database: {engine: postgres, extensions: [vector, pg_trgm, vector]}\n"
+
+
+@pytest.mark.parametrize("text", [NESTED, POSTGRES + "extensions:\n  - vector\n  - pg_trgm\n"])
+def test_a_release_keeps_its_engine_and_extensions(text):
+    manifest = decode_manifest(encode_manifest(parse(APP + text)))
+    assert (manifest.wants_postgres, manifest.engine, manifest.secrets) == (True, "", ("database:shop",))
+    assert manifest.extensions == ("pg_trgm", "vector")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("database: {engine: postgres, extensions: [dblink]}", "'dblink' is not available.*autoinc, bloom"),
+        ("database: {engine: postgres, extensions: [pgvector]}", "write `vector`"),
+        ("database: {engine: postgres, extensions: vector}", "extensions must be a list"),
+        ("database: {engine: neon, extensions: [vector]}", "extensions needs"),
+        ("database: {extensions: [vector]}", "or postgres"),
+        ("extensions: [vector]", "add that line"),
+        ("extensions: [vector]\ndatabase: other", "the app.yaml of other"),
+        (POSTGRES + "env: {DATABASE_URL: x}", "`database: {engine: postgres}` sets DATABASE_URL"),
+    ],
+)
+def test_a_mistake_names_its_line_and_cause(text, message):
+    with pytest.raises(ManifestError, match=message) as refused:
+        parse(APP + text)
+    assert refused.value.line == 3
+
+
+@pytest.mark.parametrize("text", [POSTGRES, "database: true\nextensions: [vector]"])
+def test_only_these_keys_need_the_new_format(text):
+    manifest = parse(APP + text)
+    assert fit_to_level(manifest, POSTGRES_LEVEL) == manifest
+    with pytest.raises(UpgradeNeeded):
+        fit_to_level(manifest, POSTGRES_LEVEL - 1)
+    assert msgpack.unpackb(encode_manifest(parse(APP + "database: true\nextensions: []")))[1] < 8
+
+
+def test_the_setting_replaces_the_list_inside_database():
+    base = Release("shop", 1, "", 1, encode_manifest(parse(APP + NESTED)), APP + NESTED, 0, ())
+    assert draft_change(base, {"extensions": "bloom, citext"}, ()).manifest.extensions == ("bloom", "citext")
+    without = draft_change(base, {}, ["extensions"]).manifest
+    assert (without.wants_postgres, without.extensions) == (True, ())
+
+
+def test_the_binding_decides_for_every_release_without_another_engine():
+    state = three_members()
+    old, new, attached = (parse(APP + text) for text in ("database: true", POSTGRES, "database: {engine: neon}"))
+    worker = parse("name: worker\ncommand: run\ndatabase: shop")
+    assign(state, old, TRUSTED)
+    assign(state, worker, TRUSTED)
+    assert database_name(state, old) == "freecloud"
+    with pytest.raises(MissingError, match="its database was dropped"):
+        check_binding(state, new)
+
+    state.postgres._databases["shop"] = Database("shop", "shop")
+    assert [database_name(state, each) for each in (old, new, worker, attached)] == ["shop", "shop", "shop", "neon"]
+    assert database_name(state, parse(APP)) == ""
+    assert apps_on_database(state, "shop") == ["shop", "worker"]
+    with pytest.raises(RefusedError, match="it is the database of shop"):
+        check_shared_database(state, replace(worker, secrets=("database:worker", "database:engine:shop")))

@@ -44,6 +44,7 @@ from storage.objects.service import Files
 
 STOP_S = 15.0
 FIRST_BACKUP_S = 60.0
+DUMPS_MAX = 4
 
 
 class PostgresNode:
@@ -57,6 +58,7 @@ class PostgresNode:
         self.driver: MemberDriver | None = None
         log = str(programs.root / LOG_NAME)
         self._log = RotatedLog(log, file_bytes_max=LOG_FILE_BYTES, files=LOG_FILES, line_bytes_max=LOG_LINE_BYTES)
+        self.dump_slots = trio.CapacityLimiter(DUMPS_MAX)
         self._is_stopping = False
         self._creating = trio.Lock()
         self._unfit: tuple[tuple[LockedFile, ...], str] | None = None

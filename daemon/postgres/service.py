@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from storage.objects.service import Files
 
 SESSION_TUNNEL, REPLICATION_TUNNEL = "postgres-session", "postgres-replication"
+DUMP_TUNNEL = "postgres-dump"
 
 
 @MESSAGES.message("postgres.get-report")
@@ -69,6 +70,7 @@ class PostgresService:
         server.register(INSPECT, self._serve_inspection)
         server.register_tunnel(SESSION_TUNNEL, Role.TRUSTED, self._serve_session)
         server.register_tunnel(REPLICATION_TUNNEL, Role.TRUSTED, self._serve_replication)
+        server.register_tunnel(DUMP_TUNNEL, Role.TRUSTED, self._serve_dump)
 
     @property
     def node(self) -> PostgresNode:
@@ -115,6 +117,11 @@ class PostgresService:
 
     async def _serve_session(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.router.serve_tunnel(header, tunnel)
+
+    async def _serve_dump(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
+        from daemon.postgres.dumps import serve
+
+        await serve(self.node, header, tunnel)
 
     async def _serve_replication(self, caller: Caller, header: bytes, tunnel: Tunnel) -> None:
         await self.node.serve_replication(caller.node_id, header, tunnel)

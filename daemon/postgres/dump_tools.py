@@ -1,0 +1,212 @@
+"""Runs pg_dump and loads dumps on a PostgreSQL server of this machine, never as its superuser."""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from daemon.postgres.context import STATUS_HINT, PostgresContext
+from daemon.postgres.databases import SAFE_EXTENSIONS, enable_extensions
+from daemon.postgres.dump_load import LoadClient, ScriptLoad
+from daemon.postgres.dump_script import CUSTOM, END
+from daemon.postgres.dump_settings import read_settings, setting_statements, user_schema_statement
+from daemon.postgres.node import PostgresNode
+from daemon.postgres.programs import Command
+from daemon.postgres.roles import password_of, verifier_of
+from daemon.postgres.sessions import LOGIN_S, OPTIONS, Session, connect_port, local_session, quote_name
+from daemon.sql.replica_secrets import role_of
+from mesh.errors import DamagedError, DeadlineError, FailedError, FreecloudError, OutcomeUnknown
+from mesh.http.streams import SocketByteStream
+from query.errors import SqlUnavailable
+from query.pgwire.client import PgClient
+from scheduler.volumes.tools.workers import background
+
+Give = Callable[[bytes], Awaitable[object]]
+Take = Callable[[], Awaitable[bytes]]
+"""Returns the next piece of a dump, and b"" at its end. It raises if the dump broke off."""
+
+PREPARE_S = 60.0
+LOCK_WAIT_MS = 600_000
+TAIL_BYTES = 1024
+
+DUMP_OPTIONS = "-c role=none -c idle_session_timeout=0 -c client_encoding=UTF8"
+"""pg_dump turns the other timeouts off itself."""
+
+LOAD_OPTIONS = {
+    **{name: value for name, value in OPTIONS.items() if name.endswith("_timeout")},
+    **{name: OPTIONS[name] for name in ("application_name", "client_encoding", "role", "standard_conforming_strings")},
+    "client_min_messages": "warning",
+    "client_connection_check_interval": "1000",
+}
+
+IS_READY = """\
+SELECT 1 FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.roleid JOIN pg_roles d ON d.oid = m.member
+WHERE r.rolname = $1 AND d.rolname = $2"""
+SCHEMA_OF = "SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE extname = $1"
+
+
+def dump_role_of(name: str) -> str:
+    """Name the role that dumps a database. Unlike the owner, it sees the rows that row-level security hides."""
+    return "dump_" + role_of(name)
+
+
+async def run_dump(context: PostgresContext, port: int, name: str, give: Give, *, is_plain: bool) -> dict[str, str]:
+    """Dump a database, and return its settings. A plain dump has them too, and no owners or privileges."""
+    role = dump_role_of(name)
+    password = hmac.new(context.password().encode(), f"role {role}".encode(), "sha256").hexdigest()
+    with trio.move_on_after(PREPARE_S) as preparing:
+        async with local_session(port, context.password()) as session:
+            await _create_dump_role(session, name, password)
+            settings = await read_settings(session, name)
+    if preparing.cancelled_caught:
+        raise DeadlineError(f"cannot dump {name}", why="the PostgreSQL server does not commit", hint=STATUS_HINT)
+    environment = {"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGDATABASE": name, "PGUSER": role}
+    environment |= {
+        "PGPASSWORD": password,
+        "PGOPTIONS": DUMP_OPTIONS,
+        "PGSSLMODE": "disable",
+        "PGGSSENCMODE": "disable",
+    }
+    form = ("--no-owner", "--no-privileges") if is_plain else ("--format=custom", "--compress=0")
+    arguments = ("pg_dump", *form, "--no-password", "--no-subscriptions", f"--lock-wait-timeout={LOCK_WAIT_MS}")
+    prefix, tail = await _prefix(context), b""
+    async with (
+        context.programs.job() as work,
+        context.programs.pipe(Command(prefix, arguments, work, environment, local_ports=(port,))) as tool,
+    ):
+        await tool.end_input()
+        while piece := await tool.read():
+            tail += piece
+            if len(tail) > TAIL_BYTES:  # the end is held back until pg_dump has succeeded
+                await give(tail[:-TAIL_BYTES])
+                tail = tail[-TAIL_BYTES:]
+        await tool.finish()
+    if is_plain:
+        before, marker, after = tail.rpartition(b"--\n" + END)
+        statements = (*setting_statements(settings), user_schema_statement(role_of(name)))
+        tail = before + "".join(f"{text}\n\n" for text in statements).encode() + marker + after
+    await give(tail)
+    return settings
+
+
+async def _create_dump_role(session: Session, name: str, password: str) -> None:
+    """Create the role unless it is ready. Its membership in the owner lets it connect and read large objects."""
+    if await session.value(IS_READY, role_of(name), dump_role_of(name)):
+        return
+    role = quote_name(dump_role_of(name))
+    await session.script("BEGIN; SELECT pg_advisory_xact_lock(hashtext('freecloud dump roles'))")
+    if not await session.value(IS_READY, role_of(name), dump_role_of(name)):
+        await session.script(
+            f"DROP ROLE IF EXISTS {role}; CREATE ROLE {role} LOGIN BYPASSRLS PASSWORD '{verifier_of(password)}' "
+            f"IN ROLE pg_read_all_data, {quote_name(role_of(name))}"
+        )
+    await session.script("COMMIT")
+
+
+async def run_load(
+    node: PostgresNode, port: int, name: str, take: Take, source: str, settings: Mapping[str, str], replace: bool
+) -> ScriptLoad:
+    """Load a dump in either format, and commit. The caller passes a barrier."""
+    context, enable = node.context, partial(_enable_extension, node, port, name)
+    async with _owner_client(context, port, name) as client:
+        load = ScriptLoad(client, role_of(name), source and role_of(source), enable)
+        if replace:
+            await Session(client).script("DROP OWNED BY CURRENT_USER CASCADE")
+        try:
+            await load.begin()
+            first = b""
+            while len(first) < len(CUSTOM) and (piece := await take()):
+                first += piece
+            if first.startswith(CUSTOM):
+                await _convert(context, first, take, load.feed)
+            else:
+                await load.feed(first)
+                while first and (piece := await take()):
+                    await load.feed(piece)
+            await load.end(settings)
+        except FreecloudError as error:
+            load.explain(error)
+            raise
+        try:
+            await Session(client).script("COMMIT")
+        except SqlUnavailable as error:
+            raise outcome_unknown(name, error.what) from error
+    return load
+
+
+def outcome_unknown(name: str, why: str) -> OutcomeUnknown:
+    hint = "the database has either all of the dump or none of it; check it before you try again"
+    return OutcomeUnknown(f"the restore into {name} was interrupted", why=why, hint=hint)
+
+
+async def _convert(context: PostgresContext, first: bytes, take: Take, give: Give) -> None:
+    """Turn the custom format into SQL. pg_restore gets no connection."""
+    failure: FreecloudError | None = None
+    has_ended = trio.Event()
+
+    async def write() -> None:
+        nonlocal failure
+        piece = first
+        try:
+            while piece:
+                await tool.write(piece)
+                piece = await take()
+        except FreecloudError as error:
+            failure = error
+        await tool.end_input()
+        has_ended.set()
+
+    arguments, prefix = ("pg_restore", "--file=-", "--no-tablespaces"), await _prefix(context)
+    async with (
+        context.programs.job() as work,
+        context.programs.pipe(Command(prefix, arguments, work)) as tool,
+        background(write),
+    ):
+        while piece := await tool.read():
+            await give(piece)
+        try:
+            await tool.finish()
+        except FailedError as error:
+            hint = "make it again with `pg_dump --format=plain`"
+            raise failure or DamagedError("cannot read the dump", why=error.why, hint=hint) from error
+        await has_ended.wait()
+        if failure is not None:
+            raise failure
+
+
+async def _enable_extension(node: PostgresNode, port: int, name: str, extension: str, schema: str) -> None:
+    """Create a safe extension that only the superuser can create. This is not undone if the load fails."""
+    if extension not in SAFE_EXTENSIONS:
+        return
+    await enable_extensions(node, name, (extension,))
+    async with local_session(port, node.context.password(), name) as session:
+        await session.script("SET lock_timeout = '10s'")  # the load's own transaction may hold the lock
+        if schema and schema != await session.value(SCHEMA_OF, extension):
+            await session.script(
+                f"CREATE SCHEMA IF NOT EXISTS {quote_name(schema)} AUTHORIZATION {quote_name(role_of(name))}; "
+                f"ALTER EXTENSION {quote_name(extension)} SET SCHEMA {quote_name(schema)}"
+            )
+
+
+@asynccontextmanager
+async def _owner_client(context: PostgresContext, port: int, name: str) -> AsyncIterator[PgClient]:
+    stream, client = SocketByteStream.over(await connect_port(port)), None
+    try:
+        with trio.move_on_after(LOGIN_S):
+            password = password_of(context, name)
+            client = await LoadClient.log_in(stream, role_of(name), name, password=password, options=LOAD_OPTIONS)
+        if client is None:
+            raise DeadlineError("cannot log in to PostgreSQL", why=f"timed out after {LOGIN_S:g} s")
+        yield client
+    finally:
+        with trio.CancelScope(shield=True):
+            await stream.aclose()
+
+
+async def _prefix(context: PostgresContext) -> Path:
+    return await context.programs.install(context.require_server().files)

@@ -1,0 +1,267 @@
+"""Dumps and loads managed databases from any node. The work runs on the primary's node, at the end of a tunnel.
+
+The tunnel carries frames: a type byte, a length and a payload. A stream of DATA frames ends with an END frame or an
+error, so one that breaks off never looks complete.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from math import inf
+
+import trio
+
+from consensus.ledger.postgres_records import Member
+from daemon.base.clock import deadline_in
+from daemon.postgres.context import STATUS_HINT, PostgresContext
+from daemon.postgres.dump_settings import read_settings
+from daemon.postgres.dump_tools import Give, Take, outcome_unknown, run_dump, run_load
+from daemon.postgres.node import PostgresNode
+from daemon.postgres.service import DUMP_TUNNEL
+from daemon.postgres.sessions import local_session
+from mesh.dataclass import dataclass
+from mesh.errors import DeadlineError, ExhaustedError, FreecloudError, MissingError, ProtocolError, UnavailableError
+from mesh.link.methods import FAILURE, failure_of, rebuilt
+from mesh.rpc.tunnel import Tunnel
+from scheduler.postgres.model import MESSAGES
+from scheduler.volumes.tools.workers import background
+
+FRAME = struct.Struct(">cI")
+READY, DATA, END, ERROR = b"R", b"D", b"E", b"X"
+FRAME_BYTES_MAX = 256 * 1024
+
+OPEN_S = 15.0
+STALL_S = 600.0
+"""The longest that the other side may take to send or accept a piece of a dump."""
+
+RUN_S_MAX = 24 * 3600.0
+UNAVAILABLE = "postgres.unavailable"
+
+
+@MESSAGES.message("postgres.dump")
+@dataclass(frozen=True, slots=True)
+class Dump:
+    database: str
+    is_plain: bool
+
+
+@MESSAGES.message("postgres.load")
+@dataclass(frozen=True, slots=True)
+class Load:
+    database: str
+    source: str
+    settings: tuple[tuple[str, str], ...]
+    replace: bool
+
+
+@MESSAGES.message("postgres.loaded")
+@dataclass(frozen=True, slots=True)
+class Loaded:
+    tables: int
+    rows: int
+    warnings: tuple[str, ...]  # what the load left out
+
+
+async def dump_database(node: PostgresNode, name: str, give: Give, *, is_plain: bool = False) -> None:
+    """Stream a dump from one snapshot, in pg_dump's custom format or as SQL. It is complete only if this returns."""
+    async with _open(node, Dump(name, is_plain), f"cannot dump {name}") as frames:
+        while piece := await frames.take():
+            await give(piece)
+
+
+async def load_database(
+    node: PostgresNode,
+    name: str,
+    take: Take,
+    *,
+    source: str = "",
+    settings: Mapping[str, str] | None = None,
+    replace: bool = False,
+) -> Loaded:
+    """Load a dump in either format as the database's own role, in one transaction.
+
+    Args:
+        source: The managed database that was dumped, if it was one. Its role's privileges go to this database's role.
+        settings: To set for the database, from `read_settings`.
+        replace: First drop everything that the role owns, in a transaction of its own.
+    """
+    failure: FreecloudError | None = None
+    is_sent = False
+
+    async def send() -> None:
+        nonlocal failure, is_sent
+        while True:
+            try:
+                piece = await take()
+            except FreecloudError as error:
+                failure = error
+                waiting.cancel()
+                return
+            is_sent = not piece
+            try:
+                await (frames.send(END) if is_sent else frames.give(piece))
+            except UnavailableError:  # the answer, or its absence, says why
+                return
+            if is_sent:
+                return
+
+    request = Load(name, source, tuple((settings or {}).items()), replace)
+    try:
+        async with _open(node, request, f"cannot restore into {name}") as frames:
+            with trio.CancelScope() as waiting:
+                async with background(send):
+                    return MESSAGES.decode((await frames.receive())[1], Loaded)
+    except UnavailableError as error:
+        if is_sent:
+            raise outcome_unknown(name, error.why or error.what) from error
+        raise
+    assert failure is not None, "only a failed source cancels the wait"
+    raise failure
+
+
+async def copy_database(node: PostgresNode, port: int, source: str, target: str, *, replace: bool = False) -> Loaded:
+    """Copy a database with its settings from a writable copy of the server on this machine into a managed database."""
+    context = node.context
+    sending, receiving = trio.open_memory_channel[bytes | FreecloudError](1)
+
+    async def dump() -> None:
+        try:
+            await run_dump(context, port, source, sending.send, is_plain=False)
+        except FreecloudError as error:
+            await sending.send(error)
+        else:
+            await sending.send(b"")
+
+    async def take() -> bytes:
+        if isinstance(piece := await receiving.receive(), FreecloudError):
+            raise piece
+        return piece
+
+    async with local_session(port, context.password()) as session:
+        settings = await read_settings(session, source)
+    async with background(dump):
+        return await load_database(node, target, take, source=source, settings=settings, replace=replace)
+
+
+async def serve(node: PostgresNode, header: bytes, tunnel: Tunnel) -> None:
+    """Run a dump or a load for another node, or for this one."""
+    context, frames, request = node.context, _Frames(tunnel), MESSAGES.decode(header)
+    if not isinstance(request, Dump | Load):
+        raise ProtocolError("invalid request for a dump")
+    running, slots = node.router.local_primary(), node.dump_slots
+    if not slots.available_tokens:
+        what = f"the PostgreSQL server is running {slots.total_tokens:g} dumps and restores"
+        raise ExhaustedError(what, hint="try again when one has ended", code="limit.postgres-dumps")
+    name, port = request.database, running.postmaster.port
+    try:
+        async with slots, _while_primary(context, context.require_server().primary, f"cannot copy {name}"):
+            await frames.send(READY)
+            if isinstance(request, Dump):
+                await run_dump(context, port, name, frames.give_soon, is_plain=request.is_plain)
+                await frames.send(END)
+                return
+            settings = dict(request.settings)
+            load = await run_load(node, port, name, frames.take_soon, request.source, settings, request.replace)
+            await running.barriers.wait()
+            await frames.send(END, MESSAGES.encode(Loaded(load.tables, load.rows, tuple(load.warnings))))
+    except FreecloudError as error:
+        with suppress(FreecloudError), trio.move_on_after(OPEN_S):  # the caller has left
+            await frames.send(ERROR, failure_of(error)[len(FAILURE) :])
+            while await frames.take():  # closing first could discard the error
+                continue
+
+
+@asynccontextmanager
+async def _open(node: PostgresNode, request: Dump | Load, what: str) -> AsyncIterator[_Frames]:
+    context = node.context
+    await context.read_barrier()
+    if request.database not in context.core.ledger.state.postgres.databases:
+        raise MissingError(f"no PostgreSQL database named {request.database!r}", hint=STATUS_HINT)
+    async with node.router.session():  # waits for a primary that admits clients
+        primary = context.require_server().primary
+    async with _while_primary(context, primary, what):
+        header, deadline = MESSAGES.encode(request), deadline_in(OPEN_S)
+        tunnel = await context.core.peers.open_tunnel(primary.node, DUMP_TUNNEL, header, deadline=deadline)
+        try:
+            frames = _Frames(tunnel)
+            await frames.receive()
+            yield frames
+        finally:
+            with trio.CancelScope(shield=True):
+                await tunnel.aclose()
+
+
+@asynccontextmanager
+async def _while_primary(context: PostgresContext, primary: Member, what: str) -> AsyncIterator[None]:
+    async def watch() -> None:
+        wait = context.core.pulse.reader()
+        while (server := context.server) is not None and server.primary.id == primary.id:
+            await wait(inf)
+        scope.cancel()
+
+    with trio.move_on_after(RUN_S_MAX) as limit, trio.CancelScope() as scope:
+        async with background(watch):
+            yield
+    if limit.cancelled_caught:
+        raise DeadlineError(what, why=f"timed out after {RUN_S_MAX / 3600:g} hours")
+    if scope.cancelled_caught:
+        raise UnavailableError(what, why="the PostgreSQL primary changed", hint="try again", code=UNAVAILABLE)
+
+
+class _Frames:
+    """One end of a dump's tunnel."""
+
+    def __init__(self, tunnel: Tunnel) -> None:
+        self._tunnel = tunnel
+
+    async def give(self, piece: bytes) -> None:
+        for start in range(0, len(piece), FRAME_BYTES_MAX):
+            await self.send(DATA, piece[start : start + FRAME_BYTES_MAX])
+
+    async def give_soon(self, piece: bytes) -> None:
+        with trio.move_on_after(STALL_S):
+            return await self.give(piece)
+        raise DeadlineError("the dump was not read", why=f"timed out after {STALL_S:g} s")
+
+    async def take(self) -> bytes:
+        kind, payload = await self.receive()
+        return payload if kind == DATA else b""
+
+    async def take_soon(self) -> bytes:
+        with trio.move_on_after(STALL_S):
+            return await self.take()
+        raise DeadlineError("the dump stopped arriving", why=f"timed out after {STALL_S:g} s")
+
+    async def send(self, kind: bytes, payload: bytes = b"") -> None:
+        try:
+            await self._tunnel.send_all(FRAME.pack(kind, len(payload)) + payload)
+        except (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            raise _broken() from error
+
+    async def receive(self) -> tuple[bytes, bytes]:
+        """Return a frame's type and payload, or raise the other side's error."""
+        kind, length = FRAME.unpack(await self._read(FRAME.size))
+        if length > FRAME_BYTES_MAX:
+            raise ProtocolError(f"a frame of a dump has {length} bytes")
+        payload = await self._read(length)
+        if kind == ERROR:
+            raise rebuilt(payload)
+        return kind, payload
+
+    async def _read(self, count: int) -> bytes:
+        received = bytearray()
+        while len(received) < count:
+            try:
+                piece = await self._tunnel.receive_some(count - len(received))
+            except (FreecloudError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                raise _broken() from error
+            if not piece:
+                raise _broken()
+            received += piece
+        return bytes(received)
+
+
+def _broken() -> UnavailableError:
+    return UnavailableError("the connection to the PostgreSQL primary's node broke", hint=STATUS_HINT, code=UNAVAILABLE)

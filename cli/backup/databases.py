@@ -32,6 +32,7 @@ from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, Counts, unknown_entry
 from cli.db import shards
 from cli.db.dumped_objects import OWN_SCHEMAS
+from cli.db.postgres.dumps import managed_databases
 from mesh.errors import ConflictError, FreecloudError
 
 FIRST_DATABASES = (OWNER, "postgres")
@@ -63,13 +64,17 @@ BUSY = "writers changed more sharded rows than the buffer holds while they were 
 def save(archive: SectionWriter, context: Context) -> Counts:
     with explained("cannot list the databases"), closing(Session(context.home)) as session:
         databases = list(session.rows(DATABASES))
+    managed = managed_databases(context.client)
     counts: Counter[str] = Counter(databases=0, tables=0, rows=0)
     roles: dict[str, Role] = {}
     for name, use in databases:
+        if name in managed and name not in context.postgres_apps:  # it is being created or dropped
+            continue
+        is_attached = use is not None or name in managed  # the `postgres` section has the contents of those
         if use == "database":
             context.warn(f"the contents of the attached database {name} are not included; back it up on its server")
         with explained(f"cannot back up the database {name}", {"40001": BUSY}):
-            counts.update(_save_database(archive, context, str(name), roles, is_attached=use is not None))
+            counts.update(_save_database(archive, context, str(name), roles, is_attached=is_attached))
     placement = context.client.call("GET", shards.PATH, timeout=shards.REQUEST_S)
     if pins := {shard["name"]: shard["pinned"] for shard in placement["shards"] if shard["pinned"]}:
         archive.add("pins", {"pins": pins})

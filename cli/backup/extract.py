@@ -11,11 +11,12 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 from cli import output
-from cli.backup import extract_files, extract_sql, extract_volumes, locations, operations, passphrase
+from cli.backup import extract_files, extract_sql, extract_volumes, locations, operations, passphrase, postgres
 from cli.backup.archive import Entry, Reader
 from cli.backup.databases_session import OWNER
 from cli.backup.extract_files import Wanted
@@ -55,12 +56,16 @@ def show(options: argparse.Namespace, report: BackupExtract) -> int:
     if options.json:
         output.result(report)
     else:
-        if "files" in counts:
+        if "dumps" in counts:
+            what = f"a dump in pg_dump's custom format ({size(counts['bytes'])})"
+        elif "files" in counts:
             what = f"{output.count(counts['files'], 'file')} ({size(counts['bytes'])})"
         else:
             what = f"{output.count(counts['rows'], 'row')} in {output.count(counts['tables'], 'table')}"
         where = "" if options.output == "-" else f" to {options.output}"
         output.note(f"extracted {what}{where}, as of {report['created_at']}")
+        if "dumps" in counts:
+            output.note("load it with `freecloud db restore` or `pg_restore --no-owner --no-privileges`")
         if "rows" in counts:
             output.note("load it with `freecloud db restore` or psql; roles and grants are not included")
     return 1 if counts.get("skipped") else 0
@@ -103,16 +108,35 @@ def _entries(reader: Reader, section: str, progress: Callable[[str], None]) -> I
         progress(f"reading: {reader.size_bytes >> 20} MiB")
         if entry.section not in SECTIONS:
             raise unknown_entry(entry)
-        if entry.section == section:
+        if entry.section == section or (entry.section, section) == ("postgres", "databases"):
             yield entry
         elif SECTIONS.index(entry.section) > SECTIONS.index(section):
             return
 
 
 def _sql(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable[[str], None]) -> Counts:
+    database = options.database or OWNER
     with _new_file(options.output) as file:
-        database = options.database or OWNER
+        for entry in entries:
+            if entry.section != "postgres":
+                entries = chain([entry], entries)
+                break
+            if entry.kind == postgres.DATABASE and entry.header["name"] == database:
+                return _managed(options, entries, entry, file, warn)
         return extract_sql.write_script(entries, file, database, options.table, warn, data_only=options.data_only)
+
+
+def _managed(
+    options: argparse.Namespace, entries: Iterator[Entry], database: Entry, file: BinaryIO, warn: Callable[[str], None]
+) -> Counts:
+    name = database.header["name"]
+    if options.table is not None:
+        why = f"{name} is on the managed PostgreSQL server, and is saved in pg_dump's custom format"
+        hint = "extract the whole database, and then choose the table with `pg_restore --table`"
+        raise UsageError("cannot extract one table", why=why, hint=hint)
+    if settings := ", ".join(f"{key} = {value}" for key, value in database.header["settings"].items()):
+        warn(f"loading this dump does not restore the settings of {name}: {settings}")
+    return postgres.write_dump(entries, name, file)
 
 
 def _files(options: argparse.Namespace, entries: Iterator[Entry], warn: Callable[[str], None]) -> Counts:

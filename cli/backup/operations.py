@@ -9,7 +9,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, BinaryIO
 
-from cli.backup import drill, sections, target, volumes
+from cli.backup import drill, postgres, sections, target, volumes
 from cli.backup.archive import Reader, SectionWriter, Writer
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Location
@@ -62,6 +62,7 @@ def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
         writer = Writer(write, key, manifest)
         for name in sections.SECTIONS:
             counts |= sections.load(name).save(SectionWriter(writer, name), context)
+        postgres.check_unchanged(context)
         summary = {"counts": counts, "warnings": warnings}
         writer.finish(summary)
     return _report(location, manifest, summary, writer.size_bytes)
@@ -97,6 +98,7 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
     for warning in report["warnings"]:
         context.warn(f"when this backup was made: {warning}")
     volumes.check_level(context, report["counts"])
+    postgres.check_level(context, report["counts"])
     archive_id = report["id"] + (target.NO_APPS if context.no_apps else "")
     resuming = target.is_resuming(context.client, archive_id)
     warn = recording(context.warn, report["warnings"])

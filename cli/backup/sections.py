@@ -16,6 +16,8 @@ from mesh.errors import MissingError, UpgradeNeeded
 SECTIONS: tuple[str, ...] = (
     "settings",
 
+    "postgres",
+
     "databases",
 
     "volumes",
@@ -26,6 +28,7 @@ SECTIONS: tuple[str, ...] = (
 )  # fmt: skip
 """Modules of this package, in the order of saving and restoring. An archive stores these names.
 
+The managed databases precede the built-in catalog, which has the grants on them.
 Volumes and files follow databases, and files follow volumes, so that a file that a saved row refers to is saved too.
 Apps start last, with their data.
 """
@@ -49,6 +52,7 @@ class Context:
     no_apps: bool = False  # restore as `cli.backup.drill` describes
     omissions: list[str] = field(default_factory=list)
     apps_lacking_volumes: set[str] = field(default_factory=set)  # they are saved as stopped
+    postgres_apps: dict[str, str] = field(default_factory=dict)  # the saved managed databases, each with its app
 
     def warn_of_omission(self, text: str) -> None:
         """Warn that the archive lacks something that the mesh has, which makes it incomplete."""

@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 
 from cli.backup.archive import Entry, SectionWriter
 from cli.backup.files_api import PAUSES_S, naming, with_retries
+from cli.backup.records import mesh_level
 from cli.backup.sections import Context, Counts, unknown_entry
 from cli.backup.volumes_format import MISSING, VOLUME, BrokenOff, label_of, tar_of, with_digest
 from cli.storage.paths import size
@@ -48,12 +49,8 @@ def save(archive: SectionWriter, context: Context) -> Counts:
     return {"volumes": saved}
 
 
-def _level(client: Client) -> int:
-    return int(client.get("/v1/status")["mesh"]["feature_level"])
-
-
 def _list(client: Client) -> Volumes:
-    if _level(client) < LEVEL:  # the node may not know the route
+    if mesh_level(client) < LEVEL:  # the node may not know the route
         return {"volumes": [], "set_aside": [], "operations": []}
     listed: Volumes = with_retries(lambda: client.get(PATH))
     return listed
@@ -145,7 +142,7 @@ def _cause(error: FreecloudError) -> str:
 
 def check_level(context: Context, counts: Counts) -> None:
     """Refuse a mesh that is too old for the volumes of an archive with these totals."""
-    if counts.get("volumes") and (level := _level(context.client)) < LEVEL:
+    if counts.get("volumes") and (level := mesh_level(context.client)) < LEVEL:
         why = f"its volumes need feature level {LEVEL}, and the mesh is at {level}"
         raise UpgradeNeeded("cannot restore this backup", why=why, hint="upgrade all trusted nodes")
 

@@ -41,15 +41,20 @@ def with_digest(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 def tar_of(entry: Entry) -> BinaryIO:
     """Return the tar archive of an entry. Reading raises BrokenOff instead of reaching the end of a partial one."""
+    return verified(entry.body, f"volume {label_of(entry)}")
+
+
+def verified(body: BinaryIO, what: str) -> BinaryIO:
+    """Return a body without its digest. Reading raises BrokenOff instead of reaching the end of a partial one."""
 
     def pieces() -> Iterator[bytes]:
         digest, held = hashlib.sha256(), b""
-        while block := entry.body.read(BLOCK_BYTES):
+        while block := body.read(BLOCK_BYTES):
             held += block
             piece, held = held[:-DIGEST_BYTES], held[-DIGEST_BYTES:]
             digest.update(piece)
             yield piece
         if held != digest.digest():
-            raise BrokenOff(f"volume {label_of(entry)} was not saved whole")
+            raise BrokenOff(f"{what} was not saved whole")
 
     return io.BufferedReader(IteratorReader(pieces()))

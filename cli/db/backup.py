@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import io
 import os
 import re
 import sys
@@ -10,24 +11,30 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING
 
 from cli import output
 from cli.db.dumping import AS_CSV, BEGIN, END, Contents, Dump, between_statements
 from cli.db.other_engines import check_source, is_freecloud
-from cli.db.restoring import restore_from
+from cli.db.postgres.dumps import CONVERT, PlainDump, as_dump, managed_databases, upload
+from cli.db.restoring import is_built_in_dump, restore_from
 from cli.options import LINUX_ONLY, home_of, is_linux
+from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line
 from mesh.errors import ConflictError, MissingError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Backup
+    from daemon.client import Client
     from daemon.sql.sql_session import SqlSession
 
 OWNER = "freecloud"
 SCHEMA = "schema.sql"
 """In a folder of CSV: all statements, with a `\\copy` for each of the other files."""
+
+START_BYTES = 4096
 
 
 def session_of(options: argparse.Namespace) -> SqlSession:
@@ -50,6 +57,19 @@ def session_of(options: argparse.Namespace) -> SqlSession:
     return SqlSession(Home(home_of(options)).sql_socket, options.role or OWNER, options.database or OWNER)
 
 
+def _managing_node(options: argparse.Namespace) -> Client | None:
+    """Return a client of this machine's node if the database is on the managed PostgreSQL server.
+
+    Call it after `session_of`, which checks that the role may connect to the database.
+    """
+    from daemon.client import Client
+
+    if options.database in (None, OWNER):
+        return None
+    client = Client(home_of(options) / "run" / "daemon.sock")
+    return client if options.database in managed_databases(client) else None
+
+
 def backup(options: argparse.Namespace) -> int:
     if options.file == "-" and options.csv:
         raise UsageError("--csv needs a folder", why="each table is written to its own file")
@@ -57,10 +77,17 @@ def backup(options: argparse.Namespace) -> int:
         raise UsageError("--json needs a file", why="the backup itself goes to stdout")
     path, progress = Path(options.file), output.Progress()
     with closing(session_of(options)) as session:
-        dump = begin_dump(session, lambda rows: progress.show(f"{rows} rows"))
+        dump: Dump | PlainDump
+        client = _managing_node(options)
+        if client is not None and not options.csv:
+            dump = PlainDump(client, options.database, lambda rows: progress.show(f"{rows} rows"))
+        else:
+            if client is not None:
+                list(session.rows("SET row_security = off"))  # fail, and do not leave out the hidden rows
+            dump = begin_dump(session, lambda rows: progress.show(f"{rows} rows"))
         try:
             if options.file == "-":
-                sys.stdout.buffer.writelines(line.encode() for line in _script(dump))
+                sys.stdout.buffer.writelines(_script(dump))
                 return 0
             save(dump, path, as_csv=options.csv)
         finally:
@@ -84,7 +111,7 @@ def _totals(backup: Backup) -> str:
     return f"{output.count(backup['rows'], 'row')} in {output.count(backup['tables'], 'table')}"
 
 
-def save(dump: Dump, path: Path, *, as_csv: bool) -> None:
+def save(dump: Dump | PlainDump, path: Path, *, as_csv: bool) -> None:
     """For its owner's eyes alone; it gets its name when all of it is on the disk."""
     if as_csv and path.exists() and (not path.is_dir() or any(path.iterdir())):
         raise ConflictError(f"{path} already exists", hint="choose a new or empty folder")
@@ -105,10 +132,13 @@ def save(dump: Dump, path: Path, *, as_csv: bool) -> None:
     _sync(path.parent)
 
 
-def _script(dump: Dump, folder: Path | None = None) -> Iterator[str]:
+def _script(dump: Dump | PlainDump, folder: Path | None = None) -> Iterator[bytes]:
+    if isinstance(dump, PlainDump):
+        yield from dump.pieces()
+        return
     for line in dump.lines(between_statements if folder is None else partial(_in_a_file, folder)):
-        yield line + "\n"
-    yield END + "\n"
+        yield f"{line}\n".encode()
+    yield f"{END}\n".encode()
 
 
 def _in_a_file(folder: Path, contents: Contents) -> Iterator[str]:
@@ -119,14 +149,14 @@ def _in_a_file(folder: Path, contents: Contents) -> Iterator[str]:
         number += 1
         path = folder / f"{stem}-{number}.csv"
     header = tuple(name[1:-1].replace('""', '"') if name[0] == '"' else name for name in contents.columns)
-    _write(path, (csv_line(row) for rows in ([header], contents.rows) for row in rows))
+    _write(path, (csv_line(row).encode() for rows in ([header], contents.rows) for row in rows))
     yield f"-- {path.stat().st_size} bytes"
     yield f"\\copy {contents.table} ({', '.join(contents.columns)}) FROM '{path.name}' {AS_CSV};"
 
 
-def _write(path: Path, lines: Iterable[str]) -> None:
+def _write(path: Path, lines: Iterable[bytes]) -> None:
     path.touch(0o600)
-    with path.open("w", encoding="utf-8", newline="") as file:
+    with path.open("wb") as file:
         file.writelines(lines)
     _sync(path)
 
@@ -143,13 +173,17 @@ def restore(options: argparse.Namespace) -> int:
     """Restore in one transaction, unless the rows of sharded tables need several."""
     with closing(session_of(options)) as session:
         if options.file == "-":
-            tables, rows = restore_from(sys.stdin.buffer, session)
+            tables, rows = _restore_file(options, sys.stdin.buffer, session)
         else:
             path = Path(options.file)
             script, folder = (path / SCHEMA, path) if path.is_dir() else (path, None)
+            if folder is not None and (folder / "toc.dat").exists() and not script.exists():
+                raise UsageError("the backup is in pg_dump's directory format", hint=CONVERT)
             try:
                 with script.open("rb") as file:
-                    tables, rows = restore_from(file, session, folder)
+                    tables, rows = (
+                        restore_from(file, session, folder) if folder else _restore_file(options, file, session)
+                    )
             except FileNotFoundError as error:
                 raise MissingError(f"{script} does not exist") from error
     told: Backup = {"path": options.file, "tables": tables, "rows": rows}
@@ -158,3 +192,26 @@ def restore(options: argparse.Namespace) -> int:
     else:
         output.note(f"restored {_totals(told)}")
     return 0
+
+
+def _restore_file(options: argparse.Namespace, file: IO[bytes], session: SqlSession) -> tuple[int, int]:
+    """Restore a file, and return the numbers of its tables and rows."""
+    start = file.read(START_BYTES)
+    if is_built_in_dump(start) or (client := _managing_node(options)) is None:
+        if start.startswith(CUSTOM):
+            managed = "restore it into a database of `freecloud db postgres create`"
+            raise UsageError("the backup is in pg_dump's custom format", hint=f"{managed}, or {CONVERT}")
+        return restore_from(chain(io.BytesIO(start + file.readline()), file), session)
+    progress = output.Progress()
+
+    def show(sent_bytes: int) -> None:
+        if sent_bytes >> 20:
+            progress.show(f"{sent_bytes >> 20} MiB")
+
+    try:
+        loaded = upload(client, options.database, as_dump(start, file), show)
+    finally:
+        progress.end()
+    for warning in loaded["warnings"]:
+        output.warn(output.one_line(warning))
+    return loaded["tables"], loaded["rows"]

@@ -9,7 +9,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
 from cli import output
 from cli.db.dumping import AS_CSV, BEFORE_ROWS, END, NO_ROWS_MORE, SETTINGS, literal
@@ -55,7 +55,13 @@ TAKEN = ("42P06", "42P07")
 ELSEWHERE = "restore into an empty database: freecloud db query 'CREATE DATABASE fresh', then add --database fresh"
 
 
-def restore_from(file: IO[bytes], session: SqlSession, folder: Path | None = None) -> tuple[int, int]:
+def is_built_in_dump(start: bytes) -> bool:
+    """Return whether a file that begins like this is a dump of the built-in engine, and not of pg_dump."""
+    text = start.replace(b"\0", b"").decode("latin-1")  # also reads the ASCII of UTF-16
+    return SETTINGS.splitlines()[0] in text and "-- PostgreSQL database dump" not in text
+
+
+def restore_from(file: Iterable[bytes], session: SqlSession, folder: Path | None = None) -> tuple[int, int]:
     """How many tables and rows it had. `folder` has the files of CSV that it names."""
     script = _Script(file, session)
     try:
@@ -188,7 +194,7 @@ def _copy_file(script: _Script, statement: Statement, folder: Path | None) -> in
 class _Script:
     """Reads a dump file in which SQL statements alternate with COPY data."""
 
-    def __init__(self, file: IO[bytes], session: SqlSession) -> None:
+    def __init__(self, file: Iterable[bytes], session: SqlSession) -> None:
         self._file = as_utf8(file, "the backup")
         self._session = session
         self._line = 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from daemon.cluster.core import NodeCore
 from daemon.files.cdn.service import Cdn
+from daemon.postgres.service import PostgresService
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.instances import Instances
 from mesh.dataclass import dataclass
@@ -21,3 +22,4 @@ class RestoreContext:
     cdn: Cdn
     files: Files
     instances: Instances
+    postgres: PostgresService

@@ -9,6 +9,7 @@ import base64
 import hashlib
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from importlib import import_module
 from typing import Any
 
 from consensus.ledger.ledger_domains import AddDomain, for_domains
@@ -218,6 +219,10 @@ async def _old_nodes(context: RestoreContext, fields: Fields) -> list[str]:
     return warnings
 
 
+def _postgres(name: str) -> Callable[[RestoreContext, Fields], Awaitable[list[str]]]:
+    return lambda context, fields: getattr(import_module("daemon.backup.postgres"), name)(context, fields)
+
+
 def _all(**properties: str) -> dict[str, Any]:
     """Make the schema of an object that must have all of these fields."""
     return schema(tuple(properties), **properties)
@@ -226,6 +231,7 @@ def _all(**properties: str) -> dict[str, Any]:
 _TEXTS = "string[]"
 _SITE = dict.fromkeys(("app", "provider", "name", "workspace", "site_id", "url", "project"), "string")
 _NODES = dict.fromkeys(("hosted", "untrusted", "gateways", "domain_suffixes"), _TEXTS)
+_DATABASE = _all(name="string", app="string", extensions=_TEXTS, settings="object")
 
 STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]], dict[str, Any]]] = {
     "vault": (_vault, _all(header="string", first_revision="integer", entries="object[]")),
@@ -239,6 +245,9 @@ STEPS: dict[str, tuple[Callable[[RestoreContext, Fields], Awaitable[list[str]]],
         _attached_server,
         schema(("name", "url", "id"), name="string", url="string", id="string", size_bytes="integer"),
     ),
+    "postgres_server": (_postgres("restore_server"), _all(version="string", settings="object")),
+    "postgres_database": (_postgres("restore_database"), _DATABASE),
+    "postgres_loaded": (_postgres("finish_database"), _DATABASE),
     "secret": (_secret, _all(name="string", value="string", updated_ms="integer")),
     "bucket_settings": (_bucket_settings, _all(bucket="string", settings="string")),
     "package_lock": (_package_lock, _all(lock="string")),

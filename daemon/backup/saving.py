@@ -12,6 +12,7 @@ from typing import Any
 
 from consensus.ledger.ledger_packages import LOCKS
 from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.postgres_records import LEVEL as POSTGRES_LEVEL
 from consensus.ledger.records import App, Release
 from daemon.apps.domains.ownership import custom_domains, node_records, wildcard_suffixes
 from daemon.apps.packages.locks import used_locks
@@ -21,25 +22,48 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.files.cdn.service import PREFIX as PUBLIC_BUCKET
 from daemon.files.remotes.records import read_records
 from daemon.files.s3.management import has_bucket
+from daemon.postgres.service import PostgresService
 from daemon.secrets.bucket_keys import PREFIX as BUCKET_DATA_KEY
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.instances import Instances
 from daemon.web.sign_ins import is_browser
-from mesh.errors import DamagedError, UsageError
+from mesh.errors import DamagedError, UpgradeNeeded, UsageError
+from query.attached.instances import MANAGED
 from scheduler.manifest.manifest import decode_manifest
 from storage.objects.service import Files
 
 Record = tuple[str, dict[str, Any]]
 
+SECTIONS = ("settings", "postgres", "postgres-apps", "apps")
+
 WARNING = "warning"
 """The kind of a record that the command shows, and does not store."""
 
 
-async def read_section(core: NodeCore, files: Files, instances: Instances, section: str) -> list[Record]:
-    """Return a section's records, in the order of restoring. They are all of one instant."""
-    if section not in ("settings", "apps"):
-        raise UsageError("parameter 'section' must be settings or apps")
+async def read_section(
+    core: NodeCore, files: Files, instances: Instances, postgres: PostgresService, section: str, level: int
+) -> list[Record]:
+    """Return a section's records, in the order of restoring. They are all of one instant.
+
+    Args:
+        level: The feature level of the command that asks, or 0 if it is too old to say.
+    """
+    if section not in SECTIONS:
+        raise UsageError(f"parameter 'section' must be one of {', '.join(SECTIONS)}")
     await core.ledger.read_barrier(deadline=change_deadline(core))
+    managed = core.ledger.state.postgres
+    if managed.databases and level < POSTGRES_LEVEL:
+        why = "this version of the command would leave out the databases of the managed PostgreSQL server"
+        raise UpgradeNeeded("cannot back up this mesh", why=why, hint="upgrade the `freecloud` command")
+    if section == "postgres-apps":
+        apps = dict.fromkeys(managed.unfinished) | {name: each.app for name, each in managed.databases.items()}
+        return [("binding", {"name": name, "app": app}) for name, app in apps.items()]
+    if section == "postgres":
+        if managed.server is None:
+            return []
+        from daemon.backup.postgres import read_server
+
+        return await read_server(postgres.node)
     if section == "settings":
         servers = await _servers(core, instances)
         return [*_vault(core.ledger.state), *_tokens(core.ledger.state), *servers]
@@ -78,6 +102,8 @@ def _tokens(state: LedgerState) -> Iterator[Record]:
 async def _servers(core: NodeCore, instances: Instances) -> list[Record]:
     records: list[Record] = []
     for name, (_, instance) in (await instances.read()).items():
+        if instance.role == MANAGED:  # the `postgres` section has it
+            continue
         if instance.secret not in core.ledger.state.secrets:
             records.append((WARNING, {"text": f"the attached server {name} is not in the backup: it has no URL"}))
         elif not instance.is_detaching:

@@ -20,6 +20,7 @@ from daemon.secrets.app_secrets import AppSecrets
 from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.instances import Instances
 from mesh.errors import ConflictError, MissingError, UpgradeNeeded, UsageError
+from query.attached.instances import MANAGED
 
 NAMES_SHOWN = 5
 
@@ -47,7 +48,7 @@ async def describe(core: NodeCore, instances: Instances) -> RestoreTarget:
 
 async def _holds(core: NodeCore, instances: Instances) -> list[str]:
     """List what a restore could overwrite. API tokens, and a gateway's own certificate, stay beside restored ones."""
-    servers = await instances.read()
+    servers = [name for name, (_, instance) in (await instances.read()).items() if instance.role != MANAGED]
     state, sealed = core.ledger.state, SealedSecrets(core.ledger, core.keys)
     kinds: dict[str, Iterable[str]] = {
         "apps": state.apps,
@@ -56,6 +57,7 @@ async def _holds(core: NodeCore, instances: Instances) -> list[str]:
         "secrets of apps": AppSecrets(core.ledger, sealed).apps(),
         "S3 access keys": (name.removeprefix(USER_KEY) for name in state.secrets if name.startswith(USER_KEY)),
         "attached servers": servers,
+        "PostgreSQL databases": state.postgres.databases,
         "remotes": read_records(core),
         "telemetry destinations": DestinationStore(core.ledger, core.keys).read(),
         "published sites": {app for app, _ in state.sites.records},

@@ -22,16 +22,18 @@ from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
 from tests.tools import archives, backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes, volume_homes
 from tests.tools.backup_homes import APP, run
+from tests.tools.postgres_homes import POSTGRES_LEVEL, check_data, check_records
+from tests.tools.postgres_mirror import mirror_environment
 from tests.tools.schema_check import misfits_printed
 
 FIXTURES = sorted(archives.ARCHIVES.glob("*.fcbackup"))
 
 SQL_KINDS = {"roles", "database", "statements", "grant", "rows", "refresh", "check", "foreign_key", "end", "pins"}
-KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume"}
+KINDS = {*STEPS, *SQL_KINDS, "bucket", "object", "delete-marker", "bundle", "volume", "postgres_dump"}
 
 
 @pytest.fixture
-def node() -> Iterator[Daemon]:
+def node(fixture: Path) -> Iterator[Daemon]:
     folder = Path(tempfile.mkdtemp(prefix="fc-", dir="/tmp"))
     try:
         with cluster(folder) as mesh:
@@ -39,6 +41,8 @@ def node() -> Iterator[Daemon]:
                 "FREECLOUD_ACME_DIRECTORY": homes.HOSTED_URL,
                 "FREECLOUD_BACKUP_PASSPHRASE": backup_homes.PASSPHRASE,
             }
+            if homes.level_of(fixture) >= POSTGRES_LEVEL:
+                mesh.environment |= mirror_environment()
             yield mesh.add()
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -131,3 +135,6 @@ def test_an_archive_is_restored_with_all_its_contents(node: Daemon, fixture: Pat
         package_homes.check_packages(node)
     if homes.level_of(fixture) >= volume_homes.VOLUMES_LEVEL:
         volume_homes.check_volumes(node, has_snapshots=False)
+    if homes.level_of(fixture) >= POSTGRES_LEVEL:
+        check_records(node)
+        check_data(node)

@@ -25,6 +25,7 @@ from typing import Any
 import apsw
 import pytest
 
+from cli.db.postgres.dumps import managed_databases
 from consensus.fsm.parts import CHECK
 from consensus.groups.directory import GROUPS_LEVEL
 from consensus.groups.state import GroupState, genesis
@@ -74,7 +75,16 @@ from tests.e2e.shards import wait_placed
 from tests.e2e.sql import ask
 from tests.e2e.teller import connect
 from tests.providers.double import NO_PROVIDERS
-from tests.tools import backup_homes, deploy_homes, homes, package_homes, s3_homes, sql_homes, volume_homes
+from tests.tools import (
+    backup_homes,
+    deploy_homes,
+    homes,
+    package_homes,
+    postgres_homes,
+    s3_homes,
+    sql_homes,
+    volume_homes,
+)
 from tests.tools.homes import FILES, FILES_LEVEL, HOMES, VERSIONS_LEVEL, has_sql, level_of
 
 GUESTS = sorted(HOMES.glob("guest-*.tar.xz"))
@@ -126,6 +136,10 @@ def has_pending_secrets(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= deploy_homes.PENDING_LEVEL
 
 
+def has_postgres(fixture: Path) -> bool:
+    return fixture.name.startswith("level-") and level_of(fixture) >= postgres_homes.POSTGRES_LEVEL
+
+
 def has_volumes(fixture: Path) -> bool:
     return fixture.name.startswith("level-") and level_of(fixture) >= volume_homes.VOLUMES_LEVEL
 
@@ -163,6 +177,7 @@ def node(home: Home, remote: S3Double | None) -> Iterator[Daemon]:
     """Today's, started on it."""
     homes.claim(home.root)
     node = Daemon("n1", home.root, environment=dict(NO_PROVIDERS))  # a keeper polls logs and rotates unasked
+    node.environment["FREECLOUD_PACKAGE_MIRROR"] = "none"  # the managed server's member would download PostgreSQL
     try:
         done = node.up()
         assert done.status == 0, done.err
@@ -352,6 +367,9 @@ def test_the_log_the_snapshot_and_the_parts_say_what_was_agreed_on(home: Home, f
         apps.append(deploy_homes.APP)
         assert decode_manifest(state.releases[deploy_homes.APP, 1].manifest).stop.grace_s == 7
     apps += [package_homes.APP] * has_packages(fixture) + [volume_homes.APP] * has_volumes(fixture)
+    if has_postgres(fixture):
+        apps.append(postgres_homes.APP)
+        postgres_homes.check_state(state)
     assert sorted(state.apps) == sorted([*apps, *[backup_homes.APP] * has_backups(fixture), "whereami"])
     if has_site(fixture):
         assert state.domains.records[homes.SITE_DOMAIN].app == "site"
@@ -488,6 +506,8 @@ def test_a_daemon_starts_on_it_and_has_everything(
         package_homes.check_packages(node)
     if has_volumes(fixture):
         volume_homes.check_volumes(node, has_snapshots=True)
+    if has_postgres(fixture):
+        assert managed_databases(node.client) == {postgres_homes.APP: postgres_homes.APP}
     if remote is not None:
         check_s3_objects(node)
         check_website(node)

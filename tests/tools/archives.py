@@ -22,6 +22,7 @@ from tests.tools import backup_homes, homes
 from tests.tools.backup_homes import PASSPHRASE, run
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
+from tests.tools.postgres_homes import POSTGRES_LEVEL, use_postgres
 from tests.tools.s3_homes import use_s3
 from tests.tools.sql_homes import use_sql_objects
 from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic
@@ -109,6 +110,8 @@ def make(commit: str) -> Path:
                 use_packages(node, folder)
             if level >= VOLUMES_LEVEL:
                 use_volumes(node, folder)
+            if level >= POSTGRES_LEVEL:
+                use_postgres(node, folder)
             run(node, "backup", "create", str(archive))
         for _, kind, text in read_entries(archive):
             assert temporary.encode() not in text and bytes(ROOT) not in text, f"a {kind} has a path of this machine"

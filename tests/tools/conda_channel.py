@@ -43,6 +43,7 @@ class CondaChannel(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://reader:{PASSWORD}@127.0.0.1:{self.server_port}/forge"
         self.records, self.contents, self.downloads = {}, {}, []
+        self.mirror = None  # a folder with a real channel, whose packages it also serves
         self.is_down = False
         self.stalled = set()  # archives of which only half is sent until `resume` is set
         self.stalling, self.resume = threading.Event(), threading.Event()
@@ -64,7 +65,11 @@ class Handler(BaseHTTPRequestHandler):
             return self.send_error(401)
         if name == "repodata.json":
             packages = channel.records if subdir == "noarch" else {}
-            body = json.dumps({"info": {"subdir": subdir}, "packages": packages}).encode()
+            real = json.loads((channel.mirror / subdir / name).read_text()) if channel.mirror else {}
+            packages = packages | real.get("packages", {})
+            body = json.dumps(real | {"info": {"subdir": subdir}, "packages": packages}).encode()
+        elif channel.mirror and (channel.mirror / subdir / name).is_file():
+            body = (channel.mirror / subdir / name).read_bytes()
         elif (body := channel.contents.get(name)) is None:
             return self.send_error(404)
         self.send_response(200)

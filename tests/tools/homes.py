@@ -48,6 +48,7 @@ from tests.providers.vercel import VercelDouble
 from tests.tools.backup_homes import BACKUP_LEVEL, use_backups
 from tests.tools.deploy_homes import PENDING_LEVEL, use_pending_secrets
 from tests.tools.package_homes import PACKAGES_LEVEL, use_packages, with_mirror
+from tests.tools.postgres_homes import POSTGRES_LEVEL, use_postgres
 from tests.tools.s3_homes import S3_LEVEL, use_s3
 from tests.tools.sql_homes import SQL_OBJECTS_LEVEL, use_sql_objects
 from tests.tools.volume_homes import VOLUMES_LEVEL, use_volumes, with_restic, without_scratch
@@ -260,6 +261,8 @@ def fill(node: Daemon, kind: str, level: int, folder: Path, others: Sequence[Dae
         use_packages(node, folder)
     if level >= VOLUMES_LEVEL and kind == "level":
         use_volumes(node, folder)
+    if level >= POSTGRES_LEVEL and kind == "level":
+        use_postgres(node, folder)
     if level >= VERSIONS_LEVEL:
         upload("letter.txt", b"dear")
         do("storage", "versioning", "files", "on")

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 
+from tests.tools import postgres_mirror
 from tests.tools.backup_homes import run
 from tests.tools.conda_channel import conda_channel
+from tests.tools.postgres_homes import POSTGRES_LEVEL
 
 PACKAGES_LEVEL = 23
 
@@ -28,6 +30,8 @@ def with_mirror(node, level):
     """Point a node that has not started yet at a double of conda-forge, if its version has packages."""
     with conda_channel() as channel:
         channel.publish("word", "1.5")
+        if level >= POSTGRES_LEVEL:
+            channel.mirror = postgres_mirror.FOLDER
         if level >= PACKAGES_LEVEL:
             path = node.home / "freecloud.toml"
             path.write_text(f'package_mirror = "{channel.url}"\n' + (path.read_text() if path.exists() else ""))

@@ -36,7 +36,8 @@ async def read_state(call: Call) -> Lines[BackupRecord]:
     _require_local(call)
     from daemon.backup.saving import read_section
 
-    records = await read_section(call.services, call.services.files, call.services.instances, call.query("section"))
+    services, section, level = call.services, call.query("section"), int(call.query("level", "0"))
+    records = await read_section(services, services.files, services.instances, services.postgres, section, level)
 
     async def produce(emit: Emit[BackupRecord]) -> None:
         for kind, fields in records:
@@ -72,6 +73,7 @@ async def restore_record(call: Call) -> RecordRestored:
         services.cdn,
         services.files,
         services.instances,
+        services.postgres,
     )
     return {"warnings": await restore(context, record["kind"], record["fields"])}
 
@@ -113,11 +115,11 @@ OPERATIONS = (
         "GET",
         STATE,
         "admin",
-        "Read the `settings` or `apps` section of a backup over the local socket",
+        "Read the records of one section of a backup over the local socket",
         read_state,
         BackupRecord,
         media_type=LINES,
-        query=schema(section="string"),
+        query=schema(section="string", level="integer"),
     ),
     Operation(
         "POST",

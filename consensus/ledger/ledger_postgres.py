@@ -160,7 +160,9 @@ class PostgresState:
                     return conflict(WHAT, "that node has a member already")
                 after = replace(server, joiner=member)
             case Step.ADMIT if member == server.joiner:
-                after = replace(server, chain=(*chain, member), joiner=None, is_alone=False)
+                # A single copy is the right one even if its node has lost its Raft log; see `may_be_outdated`.
+                primary = replace(chain[0], index=context.index) if server.is_alone else chain[0]
+                after = replace(server, chain=(primary, *chain[1:], member), joiner=None, is_alone=False)
             case Step.RUN_ALONE if chain == (member,):
                 after = replace(server, is_alone=True)
             case Step.RELOCATE if not has_data:
@@ -169,8 +171,8 @@ class PostgresState:
                 return conflict(WHAT, f"the step {step.value} is not safe in its current state")
         if (after.chain[:2], after.is_alone) != (chain[:2], server.is_alone):
             after = _in_next_epoch(after, change.reason, context)
-        is_needed = has_data and not after.in_sync
-        for gone in (each for each in server.members if each not in after.members):
+        is_needed, remaining = has_data and not after.in_sync, {each.id for each in after.members}
+        for gone in (each for each in server.members if each.id not in remaining):
             self._retire([gone], Keep.UNTIL_IN_SYNC if is_needed and gone in chain else Keep.NO, context)
         self.server = replace(after, revision=server.revision + 1)
         return done()

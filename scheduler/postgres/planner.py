@@ -83,7 +83,10 @@ class Planner:
             return None
         if self._is_lost(primary):
             return Step.PROMOTE, server.standby, f"the primary on {self._name(primary)} was lost"
-        if self._lasts("down", primary, PRIMARY_DOWN_S):
+        # Without a new standby the promoted member could serve nobody, and the old primary would have to be copied.
+        has_successor = len(server.members) > 2 or self._candidate() or self._report(primary.node)
+        is_expected_back = self._standing(primary) is not Standing.LEAVING
+        if self._lasts("down", primary, PRIMARY_DOWN_S) and (has_successor or not is_expected_back):
             return Step.PROMOTE, server.standby, f"the primary on {self._name(primary)} stopped responding"
         return None
 
@@ -110,6 +113,7 @@ class Planner:
         name, report, upstream = self._name(joiner), self._own_report(joiner), self._own_report(tail)
         is_failing = self._lasts("failing", joiner, REPLACE_SPARE_S) and self._candidate() is not None
         is_unwanted = self._standing(joiner) is not Standing.STAYING or not self._is_fit(joiner.node)
+        is_unwanted |= joiner.index < self._hosts[tail.node].memory_index  # it may be ahead of a restored disk
         if self._is_lost(joiner) or is_failing or is_unwanted or self._lasts("silent", joiner, PRIMARY_DOWN_S):
             self._failed_at[joiner.node] = self._now
             return Step.REMOVE, joiner, f"the copy to {name} could not be completed"

@@ -1,0 +1,82 @@
+"""The chain of the managed PostgreSQL server under faults; `postgres.World` checks each tick for lost commits."""
+
+from __future__ import annotations
+
+from collections import Counter
+from math import inf
+
+import pytest
+
+from consensus.ledger.ledger_postgres import CHAIN_MAX
+from consensus.ledger.ledger_state import LedgerState
+from consensus.ledger.postgres_records import Keep, Step
+from tests.sim.postgres import Rules, World
+from tests.tiers import simulator_seeds
+
+FAULTY_S = 400
+SIZES = (1, 2, 3, 3, 3, 4, 5)
+
+
+def commits_within(world, seconds):
+    before = len(world.acknowledged)
+    world.run(seconds)
+    return len(world.acknowledged) > before
+
+
+def check_healed(world):
+    server, retired = world.server, world.state.postgres.retired
+    staying = {node.id for node in world.staying()}
+    assert server.in_sync and server.joiner is None
+    assert len(server.chain) == min(CHAIN_MAX, len(staying)) and {each.node for each in server.chain} <= staying
+    assert server.is_alone == (len(staying) == 1)
+    assert all(each.keep is Keep.ALWAYS for each in retired)
+    assert {name for node in world.nodes for name in node.folders} <= {each.id for each in (*server.chain, *retired)}
+    assert commits_within(world, 2)
+    restored = LedgerState()
+    restored.restore(world.state.snapshot())
+    assert (restored.postgres.server, restored.postgres.retired) == (server, retired)
+
+
+def test_no_commit_is_lost_and_the_chain_heals():
+    steps = Counter()
+    for seed in range(len(SIZES) * simulator_seeds()):
+        world = World(seed, SIZES[seed % len(SIZES)])
+        try:
+            world.run(FAULTY_S)
+            world.heal()
+            world.run(45)
+            check_healed(world)
+            if len(world.server.chain) == CHAIN_MAX:
+                world.kill(world.node_of(world.rng.choice(world.server.chain)), inf)
+                world.run(16)
+                assert commits_within(world, 2), "commits did not resume"
+        except AssertionError as error:
+            error.add_note(f"seed {seed}: {world.server}")
+            raise
+        steps += world.steps
+    assert set(steps) >= set(Step) - {Step.RELOCATE}
+
+
+def run_seeds(rules, seeds):
+    for seed in range(seeds):
+        World(seed, 3 + seed % 2, rules).run(FAULTY_S)
+
+
+@pytest.mark.soak_except("early promotion", "confirmation")
+@pytest.mark.parametrize(
+    ("rules", "failure"),
+    [
+        pytest.param(Rules(planner_needs_in_sync=False, ledger_needs_in_sync=False), "lost", id="early promotion"),
+        pytest.param(Rules(barrier_before_confirming=False), "lost", id="confirmation without a barrier"),
+        pytest.param(Rules(barrier_before_serving=False), "lost", id="clients before a barrier"),
+        pytest.param(Rules(see_commit_wait=False), "lost", id="commits that do not wait yet"),
+        pytest.param(Rules(close_old_tunnels=False), "diverged", id="old tunnel left open"),
+    ],
+)
+def test_the_simulation_notices_a_missing_safeguard(rules, failure):
+    with pytest.raises(AssertionError, match=failure):
+        run_seeds(rules, 2000)
+
+
+def test_the_cluster_state_refuses_the_early_promotions_of_a_faulty_planner():
+    run_seeds(Rules(planner_needs_in_sync=False), simulator_seeds())

@@ -1,0 +1,160 @@
+"""The leader's steps for the managed PostgreSQL server, and the duties and configuration of its members."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from consensus.ledger.postgres_records import Member, Origin, Server, Step
+from mesh.errors import UsageError
+from scheduler.postgres.model import NOBODY, Host, Report, Standing, State, duty_of
+from scheduler.postgres.planner import Planner
+from scheduler.postgres.settings import (
+    SETTINGS,
+    Machine,
+    configuration,
+    format_setting,
+    parse_setting,
+    startup_values,
+)
+
+SILENT = None
+HUNG, BROKEN, STALLED = {"state": State.STARTING}, {"state": State.BROKEN}, {"is_streaming": False}
+LEAVING, STOPPING, GONE = ({"standing": each} for each in (Standing.LEAVING, Standing.STOPPING, Standing.GONE))
+UNSYNCED = {"in_sync": False}
+
+
+def server_of(members, **changes):
+    """Make a server from its members' nodes, such as "ab+c" for a primary, a standby and a joiner."""
+    chain, _, joiner = members.partition("+")
+    server = Server("s", "linux-64", (), tuple(Member(each, each, 5) for each in chain), origin=Origin.EXISTING)
+    server = replace(server, joiner=Member(joiner, joiner, 5) if joiner else None, is_alone=len(chain) == 1)
+    return replace(server, **{"in_sync": True, **changes})
+
+
+def first_step(members, nodes, reports=None, hosts=None, server=None, patience=1.0):
+    """Return the first step, its node and its second, when all was well until these changes at second 0."""
+    planner, made = Planner(lambda: "new", patience), server_of(members, **server or {})
+    places = {node: Host(node, **(hosts or {}).get(node, {})) for node in nodes}
+    for now in range(100):
+        for node in nodes:
+            is_primary, changes = node == members[0], (reports or {}).get(node, {})
+            well = Report(node, State.RUNNING, 1, is_primary, is_primary, not is_primary, 1 << 30)
+            if changes is not SILENT or now == 0:
+                planner.observe(node, replace(well if node in members else Report(), **changes or {}), now)
+        if (change := planner.plan(made, places, now)) is not None:
+            return change.step, change.member.node, now
+    return None
+
+
+@pytest.mark.parametrize(
+    ("members", "nodes", "reports", "server", "expected"),
+    [
+        ("abc", "abcd", {}, {}, None),
+        ("abc", "abc", {"a": SILENT, "b": STALLED}, {}, (Step.PROMOTE, "b", 10)),
+        ("abc", "abc", {"a": HUNG}, {}, (Step.PROMOTE, "b", 10)),
+        ("abc", "abc", {"a": BROKEN}, {}, (Step.PROMOTE, "b", 0)),
+        ("abc", "abc", {"a": BROKEN}, UNSYNCED, None),
+        ("abc", "abc", {"a": SILENT, "b": SILENT}, {}, None),
+        # A promotion helps only if the new primary can get a standby.
+        ("ab", "ab", {"a": SILENT}, {}, None),
+        ("ab", "ab", {"a": HUNG}, {}, (Step.PROMOTE, "b", 10)),
+        ("ab+c", "abc", {"a": SILENT, "c": STALLED}, {}, (Step.PROMOTE, "b", 10)),
+        ("abc", "abc", {"b": STALLED}, {}, (Step.SWAP, "c", 5)),
+        ("abc", "abc", {"b": BROKEN}, {}, (Step.REMOVE, "b", 0)),
+        ("abc", "abc", {"b": HUNG, "c": HUNG}, {}, None),
+        ("abc", "abcd", {"b": HUNG, "c": HUNG}, {}, (Step.REMOVE, "c", 20)),
+        ("abc", "abc", {"c": SILENT}, {}, None),
+        ("abc", "abcd", {"c": SILENT}, {}, (Step.REMOVE, "c", 60)),
+        ("ab", "ab", {"b": SILENT}, {}, None),
+        ("a", "ab", {}, {}, (Step.COPY, "b", 0)),
+        ("a", "abc", {"b": {"unfit": "no sandbox"}, "c": {"is_disk_full": True}}, {}, None),
+        ("a+b", "ab", {}, {}, (Step.ADMIT, "b", 0)),
+        ("a+b", "ab", {"b": {"position": 0}}, {}, None),
+        ("a+b", "ab", {"b": BROKEN}, {}, (Step.REMOVE, "b", 0)),
+        ("a", "a", {}, {"is_alone": False}, (Step.RUN_ALONE, "a", 0)),
+        ("a", "ab", {"a": SILENT}, {"origin": Origin.EMPTY}, (Step.RELOCATE, "b", 10)),
+    ],
+)
+def test_steps_after_failures(members, nodes, reports, server, expected):
+    assert first_step(members, nodes, reports, server=server) == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "hosts", "expected"),
+    [
+        ("abc", {"a": STOPPING}, (Step.PROMOTE, "b", 0)),
+        ("abc", {"b": STOPPING}, (Step.SWAP, "c", 0)),
+        ("abc", {"c": STOPPING}, None),
+        ("abc", {"c": LEAVING}, (Step.REMOVE, "c", 0)),
+        ("ab", {"a": LEAVING}, (Step.COPY, "c", 0)),
+        ("ab", {"a": LEAVING, "c": GONE}, (Step.PROMOTE, "b", 0)),
+        ("ab", {"a": STOPPING, "c": GONE}, None),
+        ("ab", {"b": LEAVING, "c": GONE}, (Step.REMOVE, "b", 0)),
+        ("ab", {"a": GONE, "c": GONE}, (Step.PROMOTE, "b", 0)),
+        ("abc", {"a": {"memory_index": 6}}, (Step.PROMOTE, "b", 0)),
+        ("abc", {"b": {"memory_index": 6}}, (Step.REMOVE, "b", 0)),
+        ("a+b", {"a": {"memory_index": 6}}, (Step.REMOVE, "b", 0)),
+        ("a", {"a": {"zone": "x"}, "b": {"zone": "x"}}, (Step.COPY, "c", 0)),
+        ("a", {"b": {"is_durable": False}, "c": STOPPING}, None),
+    ],
+)
+def test_steps_after_changes_of_the_nodes(members, hosts, expected):
+    assert first_step(members, "abc", hosts=hosts) == expected
+
+
+def test_a_patient_leader_waits_longer():
+    assert first_step("abc", "abc", {"a": SILENT}, patience=3.0) == (Step.PROMOTE, "b", 30)
+
+
+def test_only_a_primary_that_runs_alone_waits_for_no_standby():
+    def names(server):
+        return [duty_of(server, each.id).standby_name for each in server.members]
+
+    assert names(server_of("abc")) == ["member_b", NOBODY, NOBODY]
+    assert names(server_of("a+b")) == ["", NOBODY]
+    assert names(server_of("a+b", is_alone=False)) == [NOBODY, NOBODY]
+    duty = duty_of(server_of("ab+c"), "b")
+    assert (duty.upstream.id, duty.downstream.id, duty_of(server_of("ab"), "c")) == ("a", "c", None)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "shown"),
+    [("work_mem", " 2048 kb", "2MB"), ("lock_timeout", "60000", "1min"), ("log_min_duration_statement", "-1", "-1")],
+)
+def test_settings_are_read_as_postgresql_writes_them(name, text, shown):
+    assert format_setting(name, parse_setting(name, text)) == shown
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        ("synchronous_commit", "off", "cannot change the setting"),
+        ("work_mem", "64", "invalid value"),
+        ("work_mem", "4MB'\nfsync = 'off", "invalid value"),
+        ("max_connections", "9", "must be from 10 to 500"),
+    ],
+)
+def test_invalid_settings_are_refused(name, text, message):
+    with pytest.raises(UsageError, match=message):
+        parse_setting(name, text)
+
+
+def test_every_default_is_within_its_range():
+    for name, setting in SETTINGS.items():
+        assert parse_setting(name, format_setting(name, setting.default)) == setting.default
+
+
+def test_a_standby_allows_as_many_connections_as_the_primary_ever_did_and_fits_its_memory():
+    chosen = (("max_connections", 50), ("shared_buffers", 8 << 20))
+    server = server_of("ab", settings=chosen, peaks=(("max_connections", 300),))
+    for each, connections, name in zip(server.chain, (70, 320), ("member_b", NOBODY), strict=True):
+        duty = duty_of(server, each.id)
+        text = configuration(server, each, duty, startup_values(server, duty.is_primary), Machine(1 << 30, 5432))
+        assert set(text.splitlines()) >= {
+            f"max_connections = '{connections}'",
+            f"synchronous_standby_names = '{name}'",
+            "shared_buffers = '512MB'",
+            "restart_after_crash = 'off'",
+        }

@@ -29,6 +29,11 @@ CRASHES_MAX = 6
 
 FULL_BYTES = 128 << 20
 
+REFUSALS_MAX, REFUSALS_APART_S = 4, 10.0
+"""A standby is copied again after this many refusals of its position in a row. A promotion can cause a single one."""
+
+CHECK_DATA_EVERY_S = 1.0
+
 
 class MemberDriver:
     """This node's member, from the entry that adds it to the one that removes it."""
@@ -41,7 +46,8 @@ class MemberDriver:
         self.running: RunningMember | None = None
         self._state, self._problem = State.STARTING, ""
         self._stale = ""  # why it cannot catch up
-        self._crashes = 0
+        self._crashes = self._refusals = 0
+        self._refused_at = -inf
         self._started_with: tuple[tuple[LockedFile, ...], dict[str, int]] | None = None
         self._settings: Settings = ()  # the server's, when the process started
 
@@ -160,10 +166,19 @@ class MemberDriver:
             failure = await running.postmaster.wait_exit()
             nursery.cancel_scope.cancel()
 
+        async def watch_data() -> None:
+            """Stop a server whose files were deleted. It would go on committing to them for up to a minute."""
+            nonlocal failure
+            while await trio.to_thread.run_sync(self.directory.exists):  # noqa: ASYNC110 - it has no signal
+                await trio.sleep(CHECK_DATA_EVERY_S)
+            failure = FailedError("PostgreSQL was stopped", why=f"its data directory {self.directory.data} is missing")
+            nursery.cancel_scope.cancel()
+
         try:
             self.running = running
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(watch_exit)
+                nursery.start_soon(watch_data)
                 nursery.start_soon(running.run)
                 await self._wait_for_change()
                 nursery.cancel_scope.cancel()
@@ -189,5 +204,10 @@ class MemberDriver:
                 await trio.sleep(INSTALL_AGAIN_S)
 
     def _on_failure(self, message: str) -> None:
-        if not self._is_primary() and STALE.search(message):
+        if self._is_primary() or not STALE.search(message):
+            return
+        now = trio.current_time()
+        self._refusals = 1 + (self._refusals if now - self._refused_at < REFUSALS_APART_S else 0)
+        self._refused_at = now
+        if self._refusals >= REFUSALS_MAX:
             self._stale = f"it is too far behind to catch up: {message}"

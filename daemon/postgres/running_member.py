@@ -40,9 +40,12 @@ SELECT pg_is_in_recovery(),
     CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
         ELSE pg_current_wal_flush_lsn() END - '0/0',
     pg_last_wal_replay_lsn() - '0/0',
-    (SELECT status = 'streaming' FROM pg_stat_wal_receiver),
+    (SELECT status = 'streaming' AND now() - last_msg_receipt_time < current_setting('wal_receiver_timeout')::interval
+        FROM pg_stat_wal_receiver),
     (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> current_user)
 """
+"""A WAL receiver that hangs, as on a failing disk, goes on saying that it streams. A working one pings its sender."""
+
 CREATE_SLOT = """
 SELECT pg_create_physical_replication_slot($1::name, true)
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1::name)

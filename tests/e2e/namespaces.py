@@ -271,10 +271,11 @@ class NetworkCluster(Cluster):
         self.nodes.append(node)
         return node
 
-    def join_all(self, count: int) -> None:
+    def join_all(self, count: int, movable_clock: bool = True) -> None:
         """So many more at once, with one token."""
         token = self.token(uses=count)
-        fresh = [self._resident(len(self.nodes) + 1 + number, movable=number == 0) for number in range(count)]
+        first = len(self.nodes) + 1
+        fresh = [self._resident(first + number, movable_clock and number == 0) for number in range(count)]
         self.nodes += fresh
         with ThreadPoolExecutor(count) as pool:
             list(pool.map(lambda node: self._begin(node, token), fresh))
@@ -287,7 +288,7 @@ class NetworkCluster(Cluster):
 
     def _resident(self, number: int, movable: bool) -> Resident:
         host = self._wires.add()
-        node = Resident(f"n{number}", self.folder / f"n{number}", host=host)
+        node = Resident(f"n{number}", self.folder / f"n{number}", environment=dict(self.environment), host=host)
         node.prefix = host.prefix
         if movable and faketime() is not None:
             self._give_clock(node)
@@ -301,7 +302,7 @@ class NetworkCluster(Cluster):
     def _give_clock(self, node: Resident) -> None:
         node.clock = self.folder / f"{node.name}.clock"
         node.clock.write_text("+0")
-        node.environment = clock_from(node.clock)
+        node.environment |= clock_from(node.clock)
 
     def cut(self, one: Collection[Resident], other: Collection[Resident]) -> None:
         """Nothing passes between these two sides, either way."""

@@ -40,7 +40,15 @@ from daemon.api.monitoring import alerts, events, metrics, telemetry
 from daemon.api.operations import AGE, FAILURE, OPERATION, Call, Operation, openapi
 from daemon.api.providers import node_services, provider_tasks, providers, sites, vault
 from daemon.api.services import Services
-from daemon.api.sql import database, db_instances, postgres, postgres_databases, postgres_dumps, shards
+from daemon.api.sql import (
+    database,
+    db_instances,
+    postgres,
+    postgres_databases,
+    postgres_dumps,
+    postgres_restore,
+    shards,
+)
 from daemon.api.streams import Streams
 from daemon.dashboard import sign_in_api
 from daemon.dashboard.page import Page
@@ -94,6 +102,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *postgres.OPERATIONS,
     *postgres_databases.OPERATIONS,
     *postgres_dumps.OPERATIONS,
+    *postgres_restore.OPERATIONS,
     *shards.OPERATIONS,
     *certificate.OPERATIONS,
     *tokens.OPERATIONS,

@@ -56,6 +56,7 @@ class PostgresNode:
         self.router = Router(self.context, self.running)
         self.watch = Watch(self.context)
         self.driver: MemberDriver | None = None
+        self.restoring = ""  # the database that a point-in-time restore on this node will create
         log = str(programs.root / LOG_NAME)
         self._log = RotatedLog(log, file_bytes_max=LOG_FILE_BYTES, files=LOG_FILES, line_bytes_max=LOG_LINE_BYTES)
         self.dump_slots = trio.CapacityLimiter(DUMPS_MAX)

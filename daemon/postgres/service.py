@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from daemon.apps.packages.channel import Channel
     from daemon.cluster.core import NodeCore
     from daemon.postgres.node import PostgresNode
+    from daemon.sql.instances import Instances
     from mesh.rpc.server import Caller, RpcServer
     from mesh.rpc.tunnel import Tunnel
     from scheduler.agent.runner import Runner
@@ -101,6 +102,15 @@ class PostgresService:
         while not (self._loaded or state.server or state.retired or state.dead_archives):
             await wait(inf)
         await self.node.run()
+
+    async def repair(self, instances: Instances) -> None:
+        """Wait until the mesh has a server, and then tidy up after restores and recoveries until cancelled."""
+        wait = self._core.pulse.reader()
+        while self._core.ledger.state.postgres.server is None:
+            await wait(inf)
+        from daemon.postgres.restore_repair import keep_repairing
+
+        await keep_repairing(self.node, instances)
 
     async def stop(self) -> None:
         """Shut this node's member down, because the node stops."""

@@ -494,6 +494,7 @@ class AppServices:
         tasks = self._mesh.tasks
         tasks.start("volumes", self._volumes.run)
         tasks.start("PostgreSQL", self._postgres.run)
+        tasks.start("postgres-repair", partial(self._postgres.repair, self._instances))
         tasks.start("sleep", self._sleep.run)
         tasks.start("keeper", self._keeper.run)
         tasks.start("export", self._exports.run)

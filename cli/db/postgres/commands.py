@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import Any
 
-from cli.db.postgres import databases, server
+from cli.db.postgres import databases, restore, server
 from cli.options import verb, verbs
 
 EXAMPLE = "freecloud db postgres create shop"
@@ -17,6 +17,7 @@ def configure(place: Any) -> None:
     parser.set_defaults(run=server.status)
     server.configure(below)
     databases.configure(below)
+    restore.configure(below)
     for action in (action for each in below.choices.values() for action in each._actions):
         if action.dest in ("home", "node", "json"):
             action.default = argparse.SUPPRESS  # keeps the value of a flag in front of the subcommand

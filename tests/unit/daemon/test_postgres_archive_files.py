@@ -1,0 +1,129 @@
+"""The files of the PostgreSQL archive: in the bucket (a real index, with chunks in memory) and in a data directory."""
+
+import io
+import os
+import tarfile
+
+import pytest
+import zstandard
+
+from daemon.postgres.archive_replay import unpack
+from daemon.postgres.archive_spool import Spool
+from daemon.postgres.archive_store import ArchiveStore
+from mesh.errors import DamagedError, UnavailableError
+from scheduler.postgres import archive
+from scheduler.postgres.archive import SEGMENT_BYTES, Base, segment_name
+from storage.objects.incoming import streamed
+from storage.objects.objects import Objects
+from tests.unit.storage.fake_files import fake_files
+from tests.unit.storage.s3_server import MemoryCopies
+
+ONE, TWO, THREE = (segment_name(1, number) for number in (1, 2, 3))
+
+
+@pytest.fixture
+def files(tmp_path):
+    files, ledger, _ = fake_files(tmp_path, Objects(MemoryCopies()))
+    ledger.state.mesh.feature_level = 25
+    return files
+
+
+@pytest.fixture
+def put(tmp_path):
+    async def put(store, generation, name, content):
+        with (tmp_path / "file").open("w+b") as file:
+            file.write(content)
+            file.truncate(len(content) if "." in name else SEGMENT_BYTES)
+            file.seek(0)
+            return await store.put_file(generation, name, file)
+
+    return put
+
+
+async def read(pieces):
+    return b"".join([piece async for piece in pieces])
+
+
+async def test_a_segment_is_never_overwritten(files, put):
+    store, content = ArchiveStore(files, "a"), os.urandom(600_000)
+    assert [await put(store, 1, ONE, each) for each in (content, content, b"other")] == [True, True, False]
+    assert await put(store, 2, ONE, b"other")
+    assert await read(store.read_file(1, ONE)) == content.ljust(SEGMENT_BYTES, b"\0")
+
+
+async def test_a_base_backup_that_breaks_off_is_not_listed(files):
+    async def broken():
+        yield os.urandom(100_000)
+        raise UnavailableError("this member is no longer the primary")
+
+    store = ArchiveStore(files, "a")
+    with pytest.raises(UnavailableError):
+        await store.put_base(1, broken(), lambda: Base(1, 5, 1, 1, 1))
+    assert await store.generations() == {}
+
+
+async def test_pruning_leaves_the_kept_backup_whole_and_other_servers_alone(files, put):
+    store, other = ArchiveStore(files, "a"), ArchiveStore(files, "b")
+    await put(other, 1, ONE, b"")
+    for generation in (1, 2):
+        await put(store, generation, "00000002.history", b"1\t0/0\tno recovery target specified\n")
+        for number in (1, 2):
+            await put(store, generation, segment_name(2, number), b"")
+            base = Base(generation, 10 * generation + number, 2, number, number)
+            await store.put_base(generation, streamed(zstandard.compress(b"tar")), lambda base=base: base)
+    listed = await store.generations()
+    replays = archive.replays_of(listed, 2)
+    assert [each.base.finished_ms for each in replays] == [11, 12, 21, 22]
+
+    await store.prune(listed, replays[-1].base)
+    assert await store.replays(2) == replays[-1:]
+    assert {number: list(each.segments) for number, each in (await store.generations()).items()} == {
+        2: [segment_name(2, 2)]
+    }
+    assert await read(store.read_base(replays[-1].base)) == b"tar"
+
+    await store.delete_all()
+    assert (await store.generations(), await other.has_file(1, ONE)) == ({}, True)
+
+
+@pytest.fixture
+def wal(tmp_path):
+    (tmp_path / "data/pg_wal/archive_status").mkdir(parents=True)
+    return tmp_path / "data/pg_wal"
+
+
+def test_segments_that_a_crash_left_unmarked_are_marked(wal):
+    for name in (ONE, TWO, THREE, f"archive_status/{ONE}.done", f"archive_status/{TWO}.00000028.backup.done"):
+        (wal / name).touch()
+    spool = Spool(wal.parent, None)
+    spool.mark_before(3)
+    assert list(spool.waiting()) == [TWO]
+    spool.release(TWO)
+    assert (spool.waiting(), (wal / f"archive_status/{TWO}.done").exists()) == ({}, True)
+
+
+def test_links_and_short_files_in_a_data_directory_are_not_archived(wal, tmp_path):
+    (tmp_path / "private").write_bytes(bytes(SEGMENT_BYTES))
+    (wal / ONE).symlink_to(tmp_path / "private")
+    (wal / TWO).write_bytes(b"short")
+    os.mkfifo(wal / THREE)
+    spool = Spool(wal.parent, None)
+    with pytest.raises(OSError, match="symbolic links"):
+        spool.open(ONE)
+    for name in (TWO, THREE):
+        with pytest.raises(DamagedError):
+            spool.open(name)
+    wal.symlink_to(wal.rename(tmp_path / "elsewhere"))
+    with pytest.raises(NotADirectoryError):
+        spool.waiting()
+
+
+@pytest.mark.parametrize(("name", "kind"), [("../outside", tarfile.REGTYPE), ("link", tarfile.SYMTYPE)])
+def test_a_base_backup_cannot_write_outside_its_directory(tmp_path, name, kind):
+    packed, member = io.BytesIO(), tarfile.TarInfo(name)
+    member.type = kind
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        tar.addfile(member)
+    with pytest.raises(DamagedError, match="invalid entry"):
+        unpack(io.BytesIO(packed.getvalue()), tmp_path / "data")
+    assert list(tmp_path.rglob("*")) == [tmp_path / "data"]

@@ -25,6 +25,7 @@ from query.pgwire.requests import startup
 from tests.e2e.cluster import Daemon, wait_until
 from tests.e2e.hosted import PORT, Service, variables_in
 from tests.e2e.internet import Internet, Machine, Node, internet, missing
+from tests.tools.postgres_mirror import mirror_environment
 
 pytestmark = pytest.mark.skipif(bool(missing()), reason=missing())
 
@@ -64,11 +65,13 @@ def state_of(node: Daemon, name: str) -> str:
     return str(node.client.get(f"/v1/nodes/{name}")["state"])
 
 
-def deploy(net: Internet, node: Daemon, name: str, more: str = "") -> None:
+def deploy(net: Internet, node: Daemon, name: str, more: str = "", database: str = "true") -> None:
     folder = net.folder / f"source-{name}"
     folder.mkdir()
     (folder / "app.py").write_text(APP)
-    (folder / "app.yaml").write_text(f"name: {name}\ncommand: python3 app.py\npublic: true\ndatabase: true\n{more}")
+    (folder / "app.yaml").write_text(
+        f"name: {name}\ncommand: python3 app.py\npublic: true\ndatabase: {database}\n{more}"
+    )
     ok(node, "deploy", "--manifest", str(folder / "app.yaml"))
 
 
@@ -401,3 +404,19 @@ def test_the_file_with_the_key_is_private(tmp_path: Path) -> None:
             file.chmod(0o644)
             subprocess.run([*laptop.command, *words], stdout=stdout, check=True, timeout=60)
         assert (file.stat().st_mode & 0o777, len(variables_in(file.read_text()))) == (0o600, 2)
+
+
+@pytest.mark.soak
+def test_an_app_on_a_hosted_node_gets_its_postgres_database() -> None:
+    environment = mirror_environment()
+    with network() as net:
+        laptop = net.node(net.machine("cone"), "laptop")
+        laptop.environment = {**laptop.environment, **environment}
+        assert laptop.up().status == 0
+        with closing(Service.add(net, laptop, "box")) as service:
+            service.start()
+            wait_until("the laptop has dialled", lambda: state_of(laptop, "box") == "alive")
+            deploy(net, laptop, "mine", ON_HOSTED, database="{engine: postgres}")
+            with connect(service.machine, environment_of(service, "mine")["DATABASE_URL"]) as session:
+                version, database = session.execute("SELECT version(), current_database()").fetchone()
+            assert (version.startswith("PostgreSQL 18"), database) == (True, "mine")

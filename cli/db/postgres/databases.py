@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.options import client_of, verb
-from mesh.errors import RefusedError, UsageError
+from mesh.errors import FreecloudError, RefusedError, UsageError
 
 if TYPE_CHECKING:
+    from daemon.client import Client
     from daemon.documents.postgres_databases import PostgresDatabaseCreated, PostgresDatabaseDropped, PostgresDatabases
 
 PATH = "/v1/db/postgres/databases"
@@ -34,13 +35,11 @@ def configure(place: Any) -> None:
 
 
 def create(options: argparse.Namespace) -> int:
-    body, progress = {"name": options.name, "extensions": options.extension}, output.Progress()
-    try:
-        if not options.json:
-            progress.show("creating the database; the first one also downloads PostgreSQL")
-        answer: PostgresDatabaseCreated = client_of(options).post(PATH, body, timeout=CREATE_S)
-    finally:
-        progress.end()
+    client = client_of(options)
+    if not options.json and not _has_server(client):
+        output.note("the first database downloads and starts PostgreSQL, which can take a few minutes")
+    body = {"name": options.name, "extensions": options.extension}
+    answer: PostgresDatabaseCreated = client.post(PATH, body, timeout=CREATE_S)
     if options.json:
         output.result(answer)
         return 0
@@ -50,6 +49,14 @@ def create(options: argparse.Namespace) -> int:
     if answer["created"]:
         output.note(f"connect with `freecloud db shell --database {name}`")
     return 0
+
+
+def _has_server(client: Client) -> bool:
+    try:
+        client.get(PATH.removesuffix("/databases"))
+    except FreecloudError as error:  # the next request reports any other error
+        return error.stable_code != "postgres.no-server"
+    return True
 
 
 def list_databases(options: argparse.Namespace) -> int:

@@ -245,6 +245,6 @@ def test_the_db_commands_work_through_a_node_without_the_primary(node, tmp_path)
         with psycopg.connect(db("url", *flags).strip()) as session:
             assert session.execute("SELECT current_database()").fetchone() == ("tools",)
     assert "create tools --extension vector" in db("query", "CREATE EXTENSION vector", status=4)
-    assert run(node, "db", "postgres", "create", "tools", "--extension", "vector").strip().endswith("with vector")
+    assert "exists, with vector" in run(node, "db", "postgres", "create", "tools", "--extension", "vector")
     assert "tools" in run(node, "db", "postgres", "list")
     assert "add --yes" in run(node, "db", "postgres", "drop", "tools", status=2)

@@ -13,7 +13,9 @@ from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.postgres_records import (
     LEVEL,
     PART,
+    BeginDatabase,
     ChangeChain,
+    ChangeDatabase,
     Configure,
     ConfirmEpoch,
     CreateServer,
@@ -199,6 +201,23 @@ def test_databases_are_checked_and_keep_the_server_from_being_removed(monkeypatc
     assert mesh.say(DropDatabase("shop")) == mesh.say(RemoveServer(SERVER)) == "done"
     assert (mesh.retired, mesh.state.dead_archives) == ({"a": Keep.NO, "b": Keep.NO}, (SERVER,))
     assert mesh.say(PutDatabase(SERVER, Database("late"))) == "conflict"
+
+
+def test_an_unfinished_database_is_remembered_and_cannot_be_bound():
+    mesh = Mesh("a")
+    assert mesh.say(BeginDatabase(SERVER, "shop", is_drop=False)) == "done"
+    assert (mesh.say(ChangeDatabase("shop", "web")), mesh.say(RemoveServer(SERVER))) == ("missing", "conflict")
+    assert mesh.say(PutDatabase(SERVER, Database("shop", extensions=("vector",)))) == "done"
+    assert mesh.say(ChangeDatabase("shop", "web")) == mesh.say(ChangeDatabase("shop", extensions=("bloom",))) == "done"
+    assert mesh.say(ChangeDatabase("shop", "other")) == "conflict"
+    assert (mesh.state.database_of("web").extensions, mesh.state.unfinished) == (("bloom", "vector"), {})
+
+    assert mesh.say(BeginDatabase(SERVER, "shop", is_drop=True)) == "done"
+    assert mesh.say(PutDatabase(SERVER, Database("shop"))) == "conflict"
+    restored = LedgerState()
+    restored.restore(mesh.script.state.snapshot())
+    assert (restored.postgres.databases, restored.postgres.unfinished) == ({}, {"shop": True})
+    assert (mesh.say(DropDatabase("shop")), mesh.state.unfinished) == ("done", {})
 
 
 def test_invalid_entries_and_snapshots_are_refused():

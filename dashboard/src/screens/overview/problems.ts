@@ -50,6 +50,7 @@ function describe(warning: string, nodes: Node[], apps: AppSummary[]): Problem {
 
 /** Return the screen that explains an alert. */
 export function alertLink({ code, subject }: Alert): Problem["link"] {
+  if (code.startsWith("postgres-")) return { href: "/sql", label: "View PostgreSQL" };
   switch (code) {
     case "node-down":
     case "disk-full":

@@ -1,5 +1,6 @@
 import { useRef } from "react";
 
+import { api, call } from "@/api/client";
 import { useQuery } from "@/api/hooks";
 import { Page, TabLinks } from "@/components/Page";
 import { Code } from "@/components/text";
@@ -11,12 +12,15 @@ import { MissingScope } from "@/screens/credentials/MissingScope";
 import { listDatabases } from "@/screens/sql/database";
 import { Editor } from "@/screens/sql/Editor";
 import { InstancesTab } from "@/screens/sql/InstancesTab";
+import { PostgresPanel } from "@/screens/sql/PostgresPanel";
 import { RunResults } from "@/screens/sql/RunResults";
 import { ShardsTab } from "@/screens/sql/ShardsTab";
 import { useSql } from "@/screens/sql/store";
 import { TableList } from "@/screens/sql/TableList";
 import { useCatalogChange } from "@/screens/sql/useCatalogChange";
 import { useScope } from "@/session/session";
+
+const POSTGRES_REFRESH_MS = 5000;
 
 const TABS = [
   { label: "Query", href: "/sql" },
@@ -56,14 +60,26 @@ export function InstancesScreen() {
 
 export function SqlScreen() {
   const isAllowed = useScope("data");
-  const isLocal = useLive("status").data?.quorum.has_quorum === false;
+  const status = useLive("status").data;
   const database = useSql((state) => state.database);
+  const postgres = useQuery(
+    status?.postgres ? "postgres" : null,
+    (signal) => call(api.GET("/v1/db/postgres", { signal })),
+    { refreshMs: POSTGRES_REFRESH_MS },
+  );
+  const isManaged = postgres.data?.databases.includes(database);
+  const lacksQuorum = status?.quorum.has_quorum === false;
+  const isLocal = lacksQuorum && !isManaged;
   const editor = useRef<HTMLTextAreaElement>(null);
   return (
     <Page
       title="SQL"
-      description="Query the mesh's PostgreSQL-compatible database as its superuser."
-      actions={isAllowed && <DatabaseChooser isLocal={isLocal} />}
+      description={
+        isManaged
+          ? "Query a database on the mesh's PostgreSQL server as its owner."
+          : "Query the mesh's PostgreSQL-compatible database as its superuser."
+      }
+      actions={isAllowed && <DatabaseChooser isLocal={lacksQuorum} managed={postgres.data?.databases ?? []} />}
     >
       <TabLinks label="SQL" tabs={TABS} />
       {isAllowed && isLocal && (
@@ -83,18 +99,23 @@ export function SqlScreen() {
             </Card>
           )}
         </div>
-        {isAllowed && <TableList key={database} catalog={{ database, isLocal }} />}
+        {(isAllowed || status?.postgres) && (
+          <div className="flex min-w-0 flex-col gap-4">
+            {isAllowed && <TableList key={database} catalog={{ database, isLocal }} />}
+            {status?.postgres && <PostgresPanel state={postgres} />}
+          </div>
+        )}
       </div>
     </Page>
   );
 }
 
 /** Choose among several databases. The table list shows the error if the catalog cannot be read. */
-function DatabaseChooser({ isLocal }: { isLocal: boolean }) {
+function DatabaseChooser({ isLocal, managed }: { isLocal: boolean; managed: string[] }) {
   const database = useSql((state) => state.database);
   const databases = useQuery(`databases ${isLocal}`, (signal) => listDatabases(isLocal, signal));
   useCatalogChange(databases.reload);
-  const names = [...new Set([...(databases.data ?? []), database])];
+  const names = [...new Set([...(databases.data ?? []), ...managed, database])];
   if (names.length < 2) return null;
   return (
     <label className="flex items-center gap-2 text-muted-foreground">

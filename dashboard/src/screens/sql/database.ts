@@ -47,10 +47,15 @@ export async function listTables(catalog: Catalog, signal: AbortSignal): Promise
   const sql = `
     SELECT c.oid, n.nspname, c.relname, c.relkind
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'v')
+    WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' AND c.relkind IN ('r', 'p', 'v', 'm')
     ORDER BY n.nspname <> 'public', n.nspname, c.relname LIMIT ${TABLES_MAX}`;
   const rows = await select<[string, string, string, string]>(sql, catalog, signal);
-  return rows.map(([oid, schema, name, kind]) => ({ oid: Number(oid), schema, name, isView: kind === "v" }));
+  return rows.map(([oid, schema, name, kind]) => ({
+    oid: Number(oid),
+    schema,
+    name,
+    isView: kind === "v" || kind === "m",
+  }));
 }
 
 export async function listColumns(oid: number, catalog: Catalog, signal: AbortSignal): Promise<ColumnInfo[]> {

@@ -7,6 +7,7 @@ import type { Node, NodeLeaving } from "@/api/schema";
 import { ActionButton } from "@/components/actions";
 import { Command } from "@/components/Command";
 import { Loadable } from "@/components/states";
+import { Alert } from "@/components/ui/alert";
 import { Card, CardContent, CardHeader } from "@/components/ui/card";
 import { command } from "@/lib/command";
 import { plural } from "@/lib/format";
@@ -39,8 +40,12 @@ export function DrainProgress({ node, onRemove }: { node: Node; onRemove: () => 
               <Step title="File partitions" left={left.partitions} noun="partition" />
               <Step title="Index groups" left={left.groups} noun="group" />
               <Step title="SQL shards" left={left.shards} noun="shard" />
+              {left.postgres && <Step title="PostgreSQL" left={1} noun="member" />}
               <Step title="Copies of chunks" left={left.empty ? 0 : left.chunks || undefined} noun="chunk" />
             </ul>
+            {left.warnings?.map((text) => (
+              <Alert key={text} tone="warning" title={text} />
+            ))}
             {!left.empty && <Command text={command("nodes", "drain", node.name, "--wait")} />}
           </CardContent>
         )}

@@ -1,0 +1,115 @@
+"""What users are told about the managed server, about nodes that leave it, and about a forced recovery."""
+
+from dataclasses import replace
+
+import pytest
+
+from consensus.ledger.ledger_packages import LockedFile
+from consensus.ledger.postgres_records import Keep, Member, Origin, Retired, Server
+from daemon.monitoring.alerts.findings import Observation
+from daemon.monitoring.alerts.postgres_rules import check_postgres
+from scheduler.postgres.departures import drain_pending, drain_warnings, removal_obstacle, stop_pending, stop_warning
+from scheduler.postgres.health import Health
+from scheduler.postgres.model import Host, Report, Standing, State
+from scheduler.postgres.recovery import sources, why_not_needed
+
+FILES = (LockedFile("linux-64/postgresql-18.1-h0.conda", b"", 1),)
+BROKEN = {"state": State.BROKEN, "problem": "its data directory is missing"}
+
+
+def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **changes):
+    """Describe a working server on the nodes a, b and c, with changes to the reports of some."""
+    names = "abcd"[: nodes or copies]
+    chain = tuple(Member(name, name) for name in names[:copies])
+    server = Server("s", "linux-64", FILES, chain, in_sync=in_sync, is_alone=copies == 1, origin=Origin.EXISTING)
+    reports = dict.fromkeys(names, Report())
+    reports |= {each.id: Report(each.id, State.RUNNING, is_streaming=True) for each in chain}
+    reports["a"] = Report("a", State.RUNNING, is_primary=True, is_serving="state" not in changes.get("a", {}))
+    reports = {name: replace(each, **changes.get(name, {})) for name, each in reports.items() if name not in silent}
+    return Health(server, {name: Host(name, dict(standings).get(name, Standing.STAYING)) for name in names}, reports)
+
+
+@pytest.mark.parametrize(
+    ("state", "says", "problems"),
+    [
+        (health(1), "a single copy, on a", []),
+        (health(2), "there is no failover: add a third node", []),
+        (health(3), "failover is automatic", []),
+        (health(1, 2), "a single copy", ["postgres-standby standby"]),
+        (health(silent="c"), "no failover: the spare on c does not answer", ["postgres-standby spare"]),
+        (health(2, silent="b"), "waiting, because the standby on b does not answer; start", ["postgres-down writes"]),
+        (health(silent="b"), "the spare on c takes its place", ["postgres-down writes"]),
+        (health(silent="a"), "the standby on b takes over", ["postgres-down primary"]),
+        (health(silent="a", in_sync=False), "start a, or if it is lost", ["postgres-down primary"]),
+        (health(1, a=BROKEN), "is broken; its data directory is missing", ["postgres-down primary"]),
+        (health(c=BROKEN), "the spare on c is broken", ["postgres-standby spare", "postgres-member c"]),
+        (health(a={"is_disk_full": True}), "read-only", ["postgres-disk-full a"]),
+        (health(a={"position": 1 << 30}, b={"replayed": 1 << 30}), "automatic", ["postgres-lag c"]),
+        (health(a={"archive_problem": "no room"}), "automatic", ["postgres-archive a"]),
+        (health(a={"archive_lag_s": 601}), "automatic", ["postgres-archive a"]),
+        (health(2, 3, c={"unfit": "it has no sandbox"}), "add a third node", []),
+        (health(2, 3, standings={"c": Standing.LEAVING}), "add a third node", []),
+    ],
+)
+def test_the_guarantee_and_the_problems_follow_the_members(state, says, problems):
+    assert says in state.guarantee()
+    assert [f"{each.code} {each.subject}" for each in state.problems()] == problems
+
+
+def test_an_alert_stays_open_while_its_member_is_silent():
+    seen = Observation()
+    check_postgres(seen, health(silent="b"), ())
+    assert [each.severity for each in seen.found.values()] == ["critical"]
+    assert {("postgres-disk-full", "b"), ("postgres-standby", "spare")} <= seen.unsure
+
+
+def test_a_stopping_node_waits_only_if_two_others_can_take_over():
+    assert stop_pending(health(), "a") == "handing over PostgreSQL's primary"
+    assert stop_pending(health(), "b") == "handing over PostgreSQL's standby"
+    assert not stop_pending(health(), "c")
+    assert not stop_pending(health(silent="c"), "a")
+    assert not stop_pending(health(2), "a")
+    assert stop_pending(health(2, standings={"a": Standing.LEAVING}), "a")
+    assert "unavailable until this node returns" in stop_warning(health(2), "a")
+    assert "wait until this node returns" in stop_warning(health(2), "b")
+    assert "until b takes over" in stop_warning(health(), "a")
+    assert "cannot fail over" in stop_warning(health(), "c")
+    assert not stop_warning(health(3, 4), "c")
+
+
+def test_a_drain_says_what_it_costs_and_what_is_in_its_way():
+    assert "no other node can hold it" in drain_warnings(health(1), "a", ())[0]
+    assert "a single copy" in drain_warnings(health(2), "b", ())[0]
+    assert "while c cannot hold a copy" in drain_warnings(health(silent="c"), "a", ())[1]
+    assert not drain_warnings(health(3, 4), "a", ())
+    assert drain_pending(health(2, 3), "c", [Retired("old", "c", Keep.UNTIL_IN_SYNC)])
+    assert not drain_pending(health(2, 3), "c", [Retired("old", "c", Keep.NO)])
+
+
+@pytest.mark.parametrize(
+    ("state", "node", "why"),
+    [
+        (health(1, 2), "a", "it has the only current copy"),
+        (health(), "a", "it has the primary"),
+        (health(2), "b", "it has the only standby"),
+        (health(silent="a"), "c", "it has a copy, and the primary on a does not answer"),
+        (health(), "b", None),
+        (health(2, silent="b"), "b", None),
+    ],
+)
+def test_a_node_is_removed_only_if_the_server_can_do_without_it(state, node, why):
+    obstacle = removal_obstacle(state, node, ())
+    assert (obstacle and obstacle[0]) == why
+
+
+def test_a_recovery_is_refused_while_the_server_can_help_itself():
+    for state in (health(), health(silent="a"), health(silent="b"), health(1, a={"state": State.STARTING})):
+        assert why_not_needed(state, has_choice=False)
+    for state in (health(silent="a", in_sync=False), health(silent="ab"), health(2, silent="b"), health(1, a=BROKEN)):
+        assert not why_not_needed(state, has_choice=False)
+
+
+def test_a_recovery_prefers_running_members_and_then_the_latest_kept_copy():
+    retired = [Retired("old", "d", Keep.ALWAYS), Retired("new", "d", Keep.ALWAYS), Retired("doomed", "d", Keep.NO)]
+    found = sources(health(3, 4, silent="a", b=BROKEN), retired, {"b", "c", "old", "new", "doomed"})
+    assert [each.member.id for each in found] == ["c", "new", "old", "b"]

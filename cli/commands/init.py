@@ -20,6 +20,7 @@ from cli.project.deployed_app import (
     names_external_database,
     namesake_warnings,
     own_secrets,
+    postgres_obstacle,
     stored_variables,
 )
 from cli.project.manifest_file import find_manifest
@@ -35,6 +36,7 @@ class _Deployed(NamedTuple):
     secrets: list[str]  # the names of its own
     rules: int  # the highest version of the detection rules that the mesh supports
     namesakes: list[str]  # warnings about other apps of this project
+    postgres_obstacle: str = ""
 
 
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
@@ -56,12 +58,12 @@ def run(options: argparse.Namespace) -> int:
     if existing is not None and not options.force:
         raise ConflictError(f"{existing} already exists", hint="deploy it with `freecloud deploy`, or add --force")
     name = "" if options.name is None else check_name(options.name)
-    app, secrets, rules, namesakes = _ask_node(
+    app, secrets, rules, namesakes, obstacle = _ask_node(
         options, name or next(iter(app_names(folder_name(folder), "", "")), ""), folder
     )
     secrets = [*secrets, *stored_variables(app)]
     detect = partial(detect_folder, folder, name=name, arguments=None, rules=rules, newest_rules=rules, secrets=secrets)
-    detect = partial(detect, stored=stored_settings(app))
+    detect = partial(detect, stored=stored_settings(app), postgres_obstacle=obstacle)
     found = detect()
     if not name and (existing is None or (app and app.get("project"))):  # the existing manifest may have deployed it
         check_same_project(app, folder)
@@ -85,14 +87,16 @@ def run(options: argparse.Namespace) -> int:
 
 def _ask_node(options: argparse.Namespace, name: str, folder: Path) -> _Deployed:
     """Find out what a node can tell about the app. Without a node, the app counts as new."""
-    from daemon.apps.detection.project import RULES
+    from daemon.apps.detection.project import ENGINE_RULES, RULES
 
     try:
         if name:  # otherwise detection reports that the folder gives no name
             client = client_of(options)
             app = find_app(client, name)
             namesakes = [] if app or options.name else namesake_warnings(client, name, folder)
-            return _Deployed(app, own_secrets(client, name), mesh_rules(client), namesakes)
+            rules = mesh_rules(client)
+            obstacle = postgres_obstacle(client, name) if rules >= ENGINE_RULES else ""
+            return _Deployed(app, own_secrets(client, name), rules, namesakes, obstacle)
     except (UnavailableError, RefusedError) as error:
         if error.stable_code != "daemon.absent":
             output.warn(f"cannot check whether {name} is deployed already: {error.what}")

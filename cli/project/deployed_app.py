@@ -14,6 +14,7 @@ from mesh.errors import ConflictError, MissingError, UpgradeNeeded
 
 if TYPE_CHECKING:
     from daemon.documents.apps import App
+    from daemon.documents.detection import PostgresEligibility
 
 URL = "DATABASE_URL"
 APPS_SEARCHED_MAX = 200
@@ -72,6 +73,12 @@ def mesh_rules(client: Client) -> int:
     from daemon.apps.detection.rules import newest_rules
 
     return newest_rules(client.get("/v1/status")["mesh"].get("feature_level"))
+
+
+def postgres_obstacle(client: Client, name: str) -> str:
+    """Ask why detection must not give an app the managed PostgreSQL server. Return "" if it may."""
+    answer: PostgresEligibility = client.get("/v1/db/postgres/eligibility", app=name)
+    return answer["obstacle"] or ""
 
 
 def namesake_warnings(client: Client, name: str, folder: Path) -> list[str]:

@@ -17,10 +17,12 @@ from cli.project.deployed_app import (
     names_external_database,
     namesake_warnings,
     own_secrets,
+    postgres_obstacle,
     stored_variables,
 )
 from cli.project.detection import chooses, detect_folder, folder_name, project_errors_first, report
 from cli.project.identity import with_project
+from daemon.apps.detection.detect import chooses_postgres
 from daemon.apps.detection.rules import app_names, rules_of
 from daemon.apps.detection.stored_settings import stored_settings
 from daemon.client import Client
@@ -55,9 +57,14 @@ def detected_manifest(options: argparse.Namespace, client: Client, folder: Path,
     if variables or stored:
         detect = partial(detect, secrets=variables, stored=stored)
         found = detect()
+    if chooses_postgres(found) and (obstacle := postgres_obstacle(client, found["name"])):
+        detect = partial(detect, postgres_obstacle=obstacle)
+        found = detect()
     if chooses(found, "database"):
         has_own = names_external_database(values) or (URL in secrets and not (app and app.get("database")))
-        if any(choice["key"] == "database" and choice["value"] == "true" for choice in found["choices"]):
+        if chooses_postgres(found) or any(
+            (one["key"], one["value"]) == ("database", "true") for one in found["choices"]
+        ):
             main = None  # the app has a database of its own
         if has_own or (main and main.get("database") != main_name):
             found = detect(database=False)

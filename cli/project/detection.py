@@ -30,6 +30,7 @@ def detect_folder(
     newest_rules: int = RULES,
     secrets: Collection[str] = (),
     stored: Mapping[str, str | None] | None = None,
+    postgres_obstacle: str = "",
 ) -> Detection:
     """Detect the app from the files that a deploy would upload. See `detect` for the arguments.
 
@@ -53,6 +54,7 @@ def detect_folder(
                 newest_rules=newest_rules,
                 secrets=secrets,
                 stored=stored,
+                postgres_obstacle=postgres_obstacle,
             )
         except UsageError as error:
             if error.stable_code != "detect.invalid" or folder == Path():

@@ -24,3 +24,9 @@ class Detection(TypedDict):
     choices: list[DetectedKey]  # The manifest's keys, with reasons
     warnings: list[str]  # Things to know before deploying, one sentence each
     wanted: list[str]  # Paths to add to `texts` before repeating the request
+
+
+class PostgresEligibility(TypedDict):
+    """Whether detection may choose the managed PostgreSQL server for an app."""
+
+    obstacle: str | None  # Why it may not; null if it may

@@ -96,6 +96,12 @@ class PostgresService:
         """Return the server's state as of a few seconds ago, or None if there is no server or nothing is known yet."""
         return None if self._loaded is None else self._loaded.watch.latest()
 
+    def unfit(self) -> str:
+        """Say why this node cannot create a server, without loading the rest. Return "" if it can."""
+        from daemon.postgres.programs import Programs
+
+        return Programs(self._core.home.postgres, self._runner, self._channel, self._core.events.add).unfit()
+
     async def run(self) -> None:
         """Wait until the mesh has a server or its remains, and then do this node's share until cancelled."""
         wait, state = self._core.pulse.reader(), self._core.ledger.state.postgres

@@ -8,11 +8,13 @@ import trio
 
 from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
 from daemon.api.views import app_document
-from daemon.documents.detection import Detection
+from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import schema, strings_of
 from mesh.errors import ExhaustedError
 from scheduler.bundles.archive import ENTRIES_MAX
+from scheduler.manifest.manifest import DATABASE
 
 DETECT = schema(
     ("folder", "files"),
@@ -27,7 +29,7 @@ DETECT = schema(
 
 
 async def detect_app(call: Call) -> Detection:
-    from daemon.apps.detection.detect import detect  # loaded on first use, to keep an idle node small
+    from daemon.apps.detection.detect import chooses_postgres, detect  # loaded on first use, to keep an idle node small
     from daemon.apps.detection.rules import app_names, newest_rules, rules_of
     from daemon.apps.detection.stored_settings import stored_settings
 
@@ -49,7 +51,28 @@ async def detect_app(call: Call) -> Detection:
         newest_rules=newest,
         database=request.get("database") is not False,
     )
-    return await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
+    found = await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
+    if chooses_postgres(found) and (obstacle := _postgres_obstacle(call.services, found["name"])):
+        return await trio.to_thread.run_sync(partial(work, postgres_obstacle=obstacle))
+    return found
+
+
+async def check_postgres(call: Call) -> PostgresEligibility:
+    return {"obstacle": _postgres_obstacle(call.services, call.query("app")) or None}
+
+
+def _postgres_obstacle(services: Services, name: str) -> str:
+    """Say why detection must not give an app the managed PostgreSQL server. Return "" if it may."""
+    from daemon.apps.detection.rules import has_never_run
+
+    state = services.ledger.state
+    if state.postgres.database_of(name) is not None:
+        return ""
+    if name in state.apps and DATABASE + name in state.secrets and not has_never_run(app_document(services, name)):
+        return f"{name} keeps the database that it has; to change that, run `freecloud db move {name} --to postgres`"
+    if state.postgres.server is None and (why := services.postgres.unfit()):
+        return f"this node cannot create a PostgreSQL server: {why}"
+    return ""
 
 
 def _listed(listing: str) -> list[str]:
@@ -61,4 +84,13 @@ def _listed(listing: str) -> list[str]:
 
 OPERATIONS = (
     Operation("POST", "/v1/apps/detect", "deploy", "Choose a manifest for a project", detect_app, Detection, DETECT),
+    Operation(
+        "GET",
+        "/v1/db/postgres/eligibility",
+        "read",
+        "Check whether detection may choose PostgreSQL for an app",
+        check_postgres,
+        PostgresEligibility,
+        query=schema(app="string"),
+    ),
 )

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from daemon.apps.detection import app_json, render_yaml
 from daemon.apps.detection.completion import add_setup, complete, migrate_volume
+from daemon.apps.detection.database_engine import choose_engine
 from daemon.apps.detection.languages import MORE_MARKERS, by_language
 from daemon.apps.detection.manifest_text import manifest_text, ordered, shown
 from daemon.apps.detection.procfile import parse_procfile
@@ -37,6 +38,7 @@ class Request(NamedTuple):
     arguments: Sequence[str] | None
     secrets: Collection[str]
     stored: Mapping[str, str | None]
+    postgres_obstacle: str = ""
 
 
 def detect(
@@ -52,6 +54,7 @@ def detect(
     newest_rules: int = RULES,
     secrets: Collection[str] = (),
     stored: Mapping[str, str | None] | None = None,
+    postgres_obstacle: str = "",
 ) -> Detection:
     """Choose a manifest, or list in `wanted` the files whose text is needed first.
 
@@ -68,11 +71,13 @@ def detect(
         newest_rules: The highest version that the mesh supports. A warning gives the keys that it would change.
         secrets: The names of the app's own secrets, which no warning needs to ask for.
         stored: The app's stored settings, with None for a removed key. A saved manifest must not undo them.
+        postgres_obstacle: Why the app cannot be given the managed PostgreSQL server, if it cannot.
 
     Raises:
         UsageError: A file has a mistake, or nothing shows how to start the app.
     """
-    project, request = Project(paths, texts), Request(folder, name, process, database, arguments, secrets, stored or {})
+    project = Project(paths, texts)
+    request = Request(folder, name, process, database, arguments, secrets, stored or {}, postgres_obstacle)
     try:
         project.need(path for path in MARKERS if path not in INDEX_FILES)
         draft = _draft_by_rules(project, request, rules, newest_rules)
@@ -99,6 +104,10 @@ def detect(
         "warnings": draft.warnings,
         "wanted": [],
     }
+
+
+def chooses_postgres(found: Detection) -> bool:
+    return any(each["key"] == "database" and "engine: postgres" in each["value"] for each in found["choices"])
 
 
 def check_name(name: str) -> str:
@@ -165,6 +174,8 @@ def make_draft(project: Project, request: Request, rules: int) -> Draft:
         complete(project, inner, draft, service, request.secrets, migrates=chosen in (main, owner))
     else:
         add_setup(draft)
+    if chosen in (main, owner):
+        choose_engine(inner, draft, request.postgres_obstacle)
     if chosen != main:
         _link_to_main_app(draft, folder, name, chosen, "" if owner == main else owner)
     elif others := [kind for kind in files if kind != chosen]:

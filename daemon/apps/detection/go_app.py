@@ -17,6 +17,7 @@ SERVER_NAMES = ("server", "web", "api", "app", "serve", "http")
 _SOURCE = re.compile(r"(?:\w[\w.-]*/)*\w[\w.-]*(?<!_test)\.go", re.ASCII)
 _NOT_THE_APP = re.compile(r"(^|/)(vendor|testdata|tests?|_?examples?|tools|scripts|hack|docs?)/")
 _DRIVER = re.compile(r"^(?:require)?[ \t]+(github\.com/(?:lib/pq|jackc/pgx)|gorm\.io/driver/postgres)\S* \S+$", re.M)
+_MODULE = re.compile(r"^(?:require)?[ \t]++(\S++) v\S++$", re.M)
 _PROGRAM = re.compile(r"\s*(?:\w+=\S* +)*(?:exec )?(go run +[\w./-]+|[\w./-]+)")
 
 
@@ -24,6 +25,7 @@ def detect_go(project: Project, draft: Draft) -> None:
     """Fill in the draft for a project with a go.mod. It gets no command if it has no main package."""
     draft.summary, draft.language = "a Go app", "go"
     draft.reserve("256Mi", "enough for a small Go server")
+    draft.dependencies = _MODULE.findall(project.text("go.mod"))
     if driver := _DRIVER.search(project.text("go.mod")):
         draft.add_database(f"the app uses {driver[1]}; it gets DATABASE_URL")
     programs = _programs(project)

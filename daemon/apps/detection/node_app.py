@@ -21,6 +21,7 @@ MAIN_FILES = tuple(
 SERVERS = {"next": "Next.js", "nuxt": "Nuxt", "@nestjs/core": "NestJS", "express": "Express", "fastify": "Fastify"}
 SERVERS |= {"koa": "Koa", "hono": "Hono", "@hapi/hapi": "hapi"}
 DRIVERS = ("pg", "postgres", "pg-promise")
+WITH_DRIVER = ("pg-boss", "graphile-worker", "pg-listen")
 STICKY = ("socket.io", "@nestjs/platform-socket.io", "fastify-socket.io", "engine.io", "sockjs")
 LOCK_FILES = {"npm-shrinkwrap.json": "npm", "package-lock.json": "npm", "pnpm-lock.yaml": "pnpm", "yarn.lock": "yarn"}
 
@@ -88,7 +89,8 @@ def detect_node(project: Project, draft: Draft) -> None:
         draft.reserve("1Gi", f"{server} renders pages on the server", cpu="0.5", disk="2Gi")
     else:
         draft.reserve("512Mi", "enough for npm and a Node.js server")
-    if driver := next((name for name in DRIVERS if name in package.names), ""):
+    draft.dependencies = package.names
+    if driver := draft.driver(DRIVERS, WITH_DRIVER):
         draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
     if draft.rules > 1:
         _add_server_settings(project, draft, package)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from mesh.errors import UsageError
@@ -19,9 +19,9 @@ INDEX_FILES = ("index.html", "public/index.html")
 MARKERS = (*PROCFILES, *PYTHON_FILES, "package.json", *INDEX_FILES)
 """Under the first rules, a project must have one of these files."""
 
-RULES = 3
+RULES = ENGINE_RULES = 4
 """The version of the current rules. Version 2 adds runtime versions, uv, Go, render.yaml and app.json.
-Version 3 adds the disks and private services of render.yaml.
+Version 3 adds the disks and private services of render.yaml. Version 4 may choose the managed PostgreSQL server.
 
 An app keeps the rules with which it was first deployed, so that an upgrade of freecloud does not change how it runs.
 """
@@ -98,6 +98,7 @@ class Draft:
     def __init__(self, command: str, database: bool, rules: int) -> None:
         self.rules = rules
         self.language = ""  # a key of `versions`
+        self.dependencies: Collection[str] = ()  # the names of its packages
         self.other_files: dict[str, str] = {}  # each list of packages that is not installed, and the one that is
         self.setup: list[Choice] = []  # commands that install what `install:` does not; they start the build
         self.requirements = ""  # the file that the project's own build command gives to pip
@@ -164,6 +165,11 @@ class Draft:
     def reserve(self, memory: str, reason: str, *, cpu: str = "0.25", disk: str = "") -> None:
         """Choose the resources. CPU is a reservation and not a cap, so a small one lets more apps fit on a node."""
         self.choose("resources", {"cpu": cpu, "memory": memory} | ({"disk": disk} if disk else {}), reason)
+
+    def driver(self, drivers: Iterable[str], with_own_driver: Iterable[str]) -> str:
+        """Return the dependency through which the app reaches PostgreSQL, or an empty string."""
+        names = (*drivers, *(with_own_driver if self.rules >= ENGINE_RULES else ()))
+        return next((name for name in names if name in self.dependencies), "")
 
     def add_database(self, reason: str) -> None:
         if self.may_add_database:

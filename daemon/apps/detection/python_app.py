@@ -19,6 +19,7 @@ NOT_THE_APP = re.compile(r"(^|/)(tests?|docs?|examples?|migrations|scripts|setup
 FRAMEWORKS = {"Flask": "wsgi", "Bottle": "wsgi", "FastAPI": "asgi", "Starlette": "asgi", "Quart": "asgi"}
 FRAMEWORKS |= {"Litestar": "asgi"}
 DRIVERS = ("psycopg", "psycopg2", "psycopg2-binary", "psycopg-binary", "asyncpg", "pg8000")
+WITH_DRIVER = ("procrastinate", "pgqueuer", "langchain-postgres", "llama-index-vector-stores-postgres")
 LARGE = ("torch", "tensorflow", "transformers", "spacy", "pandas", "scipy", "scikit-learn", "streamlit", "gradio")
 STICKY = ("flask-socketio", "python-socketio", "streamlit", "gradio", "nicegui")
 
@@ -50,7 +51,7 @@ class Entry(NamedTuple):
 def detect_python(project: Project, draft: Draft) -> None:
     """Fill in the draft for a Python project. It gets no command if none is found."""
     packages = read_packages(project, draft.rules, draft.requirements)
-    draft.summary, draft.language = "a Python app", "python"
+    draft.summary, draft.language, draft.dependencies = "a Python app", "python", packages.names
     if packages.file and packages.file != "Pipfile":
         draft.choose("install", packages.file, "it lists the Python packages")
     draft.reserve("256Mi", "enough for a small Python app")
@@ -58,7 +59,7 @@ def detect_python(project: Project, draft: Draft) -> None:
     if manage and (not packages.names or any("django" in name or name == "wagtail" for name in packages.names)):
         _django(project, draft, packages, manage)
     else:
-        if driver := next((name for name in DRIVERS if name in packages.names), ""):
+        if driver := draft.driver(DRIVERS, WITH_DRIVER):
             draft.add_database(f"the app installs {driver}; it gets DATABASE_URL")
         if not draft.given_command:
             _find_command(project, draft, packages)
@@ -203,11 +204,11 @@ def _django(project: Project, draft: Draft, packages: Packages, manage: str) -> 
     settings = re.sub(r"(?m)^[ \t]*+#.*", "", "\n".join(project.text(path) for path in files[:10]))
     migrate, before = f"python {manage} migrate --noinput", ""
     reads_url = re.search(r"DATABASE_URL|dj_database_url|env\.(dj_)?db(_url)?\(|django_heroku", settings)
-    if reads_url and packages.names & {*DRIVERS, "django-heroku"}:
+    if reads_url and draft.driver((*DRIVERS, "django-heroku"), WITH_DRIVER):
         draft.add_database("the settings read DATABASE_URL")
     if draft.rules > 1:
         read_platform_settings(draft, settings)
-    if draft.rules > 1 and not reads_url and packages.names & {*DRIVERS}:
+    if draft.rules > 1 and not reads_url and draft.driver(DRIVERS, WITH_DRIVER):
         draft.database_parts = database_parts(settings)
     draft.migration, draft.has_sqlite = migrate, "sqlite" in settings
     if draft.has_database and not draft.given_command:

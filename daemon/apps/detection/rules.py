@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from consensus.ledger.postgres_records import LEVEL as POSTGRES_LEVEL
 from daemon.apps.detection.detect import name_from
-from daemon.apps.detection.project import RULES
 from mesh.errors import UsageError
 from scheduler.manifest.manifest import PACKAGES_LEVEL, VOLUMES_LEVEL
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 def newest_rules(feature_level: int | None) -> int:
     """Return the highest version whose keys a mesh accepts."""
     level = feature_level or 0
-    return RULES if level >= VOLUMES_LEVEL else 2 if level >= PACKAGES_LEVEL else 1
+    return 1 + sum(level >= each for each in (PACKAGES_LEVEL, VOLUMES_LEVEL, POSTGRES_LEVEL))
 
 
 def app_names(folder: str, name: str, process: str) -> list[str]:
@@ -35,6 +35,8 @@ def rules_of(app: App | None, newest: int) -> int:
     An app without a version was deployed from a manifest or by an earlier dashboard, and keeps the first rules too.
     An app that has never run has nothing to keep.
     """
-    if app is None or (app["state"] == "failed" and app["previous_stable"] is None and not app["healthy"]):
-        return newest
-    return min(app.get("detection") or 1, newest)
+    return newest if app is None or has_never_run(app) else min(app.get("detection") or 1, newest)
+
+
+def has_never_run(app: App) -> bool:
+    return app["state"] == "failed" and app["previous_stable"] is None and not app["healthy"]

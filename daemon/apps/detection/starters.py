@@ -40,6 +40,7 @@ def _ruby(project: Project, draft: Draft) -> tuple[list[str], str, str]:
     packages = [f"ruby={version[1] if version else '3.3'}", "c-compiler", "cxx-compiler", "make", "pkg-config"]
     env = {"BUNDLE_PATH": "vendor/bundle", "BUNDLE_WITHOUT": "development:test", "RACK_ENV": "production"}
     build, command = "bundle install", "bundle exec rackup --host 127.0.0.1 --port $PORT"
+    draft.dependencies = gems
     if "pg" in gems:
         packages.append("libpq")
         draft.add_database("the app installs pg; it gets DATABASE_URL")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from daemon.apps.detection.manifest_text import ORDER
+from daemon.apps.detection.manifest_text import ORDER, Written
 from daemon.apps.detection.project import Draft, Value
 
 if TYPE_CHECKING:
@@ -58,6 +58,5 @@ def _value(key: str, text: str) -> Value:
     if key in LISTS:
         return text.split(", ")
     if key == "database" and text.startswith("{"):
-        name, _, value = text.strip("{}").partition(": ")
-        return {name: value}
+        return Written(text)
     return text == "true" if key in FLAGS and text in ("true", "false") else text

@@ -247,6 +247,7 @@ class Scheduler:
             )
         check_shared_database(self._ledger.state, manifest)
         check_binding(self._ledger.state, manifest)
+        self._check_not_moving(manifest)
         stable = known.current if known.state is ReleaseState.STABLE else known.previous_stable
         wished = replace(
             known, current=target, previous_stable=stable, state=ReleaseState.ROLLING, reason="rolled back manually"
@@ -412,9 +413,16 @@ class Scheduler:
         mesh = self._ledger.state.mesh
         return 0 if mesh is None else mesh.feature_level
 
+    def _check_not_moving(self, manifest: Manifest) -> None:
+        """Also refuse an app that would begin to share a database during its move, which the ledger cannot see."""
+        moves = self._ledger.state.moves
+        if held := moves.check_app(manifest.name) or moves.check_app(manifest.database_app):
+            raise error_of(replace(held, what=f"cannot change {manifest.name}"))
+
     def check(self, manifest: Manifest) -> None:
         """Refuse a manifest that needs a feature level, a database, a port or a secret that it cannot have."""
         fit_to_level(manifest, self._level())
+        self._check_not_moving(manifest)
         check_shared_database(self._ledger.state, manifest)
         if taken := self._ledger.state.ports.check_claim(manifest.name, dict(manifest.network.publish)):
             raise error_of(taken)

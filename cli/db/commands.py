@@ -13,6 +13,7 @@ from cli.db import attach, migrate, shards
 from cli.db.dialects import takes_dialect, translated
 from cli.db.formulas import escape_formulas
 from cli.db.postgres import commands as postgres
+from cli.db.postgres import move
 from cli.db.statements import (
     TABLES,
     TABLES_IN_DETAIL,
@@ -78,6 +79,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
         common_to_sql(file)
     _configure_import(verb(place, "import", "create or fill a table from a CSV file", _import, IMPORT_EXAMPLE))
     common_to_sql(verb(place, "shell", "open an interactive SQL shell", shell, "freecloud db shell"))
+    move.configure(place)
     postgres.configure(place)
     attach.configure(place)
     shards.configure(place)

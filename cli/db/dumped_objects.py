@@ -48,7 +48,7 @@ SELECT oid FROM pg_catalog.pg_trigger WHERE tgtype & 65 = 1 AND tgconstraint = 0
 
 EXTENSIONS = f"""\
 SELECT quote_ident(extname), extnamespace::regnamespace FROM pg_catalog.pg_extension
-WHERE extname IN {KEPT_EXTENSIONS} ORDER BY extname"""
+WHERE extname IN {KEPT_EXTENSIONS} {{}} ORDER BY extname"""
 
 _APP = "CASE WHEN n.nspname ~ '^app_[a-z0-9_]+$' AND n.nspname = pg_get_userbyid({}) THEN n.nspname END"
 
@@ -95,8 +95,15 @@ class Definition:
     call: str = ""  # a function's qualified name and the opening parenthesis
 
 
-def extensions(ask: Ask) -> list[str]:
-    return [f"CREATE EXTENSION IF NOT EXISTS {name} WITH SCHEMA {schema};" for name, schema in ask(EXTENSIONS)]
+def extensions(ask: Ask, role: str = "") -> list[str]:
+    """Create the extensions. With an app's role, create only those that it can use, and their schemas."""
+    usable = f"AND has_schema_privilege({literal(role)}, extnamespace, 'USAGE')" if role else ""
+    statements = []
+    for name, schema in ask(EXTENSIONS.format(usable)):
+        if role and schema not in (role, "public", "pg_catalog"):
+            statements.append(f"CREATE SCHEMA IF NOT EXISTS {schema};")
+        statements.append(f"CREATE EXTENSION IF NOT EXISTS {name} WITH SCHEMA {schema};")
+    return statements
 
 
 def enums(ask: Ask) -> Iterator[Definition]:

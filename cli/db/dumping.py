@@ -145,11 +145,17 @@ class Dump:
     """Generates the SQL script of one database, and counts the tables and rows in it.
 
     `progress` is called periodically with the row count. `skipped` holds the oids of relations to leave out.
+    `schema`, a name that needs no quotes, limits the script to that schema and the extensions that its owner can use.
     """
 
     def __init__(
-        self, ask: Ask, progress: Callable[[int], None] = lambda rows: None, skipped: Container[str | None] = ()
+        self,
+        ask: Ask,
+        progress: Callable[[int], None] = lambda rows: None,
+        skipped: Container[str | None] = (),
+        schema: str = "",
     ) -> None:
+        self._only_schema, self._name_start = schema, schema and f"{schema}."
         self._skipped = skipped
         self._ask = ask
         self._progress = progress
@@ -173,7 +179,8 @@ class Dump:
         yield SETTINGS
         yield from self.definitions()
         owned_sequences = {each[0] for each in self._sequences if each[7]}
-        owners = list(self._of_apps(owned_sequences, [*self._enums, *self._functions.values()]))
+        others = [*self._enums, *self._functions.values()]
+        owners = [] if self._only_schema else list(self._of_apps(owned_sequences, others))
         yield from [*owners, BEFORE_ROWS] if self._functions or self._materialized else []
         for oid in self._tables:
             if oid in self._sharded:  # a later unique index on an expression would rewrite all rows in one transaction
@@ -194,9 +201,15 @@ class Dump:
         yield from self._schemas()
         yield from self._extensions()
         self._enums, self._functions = list(dumped_objects.enums(self._ask)), dumped_objects.functions(self._ask)
-        yield from (line for enum in self._enums for line in enum.statements)
         self._calls = {each.call for each in self._functions.values()}
-        relations = self._relations = [each for each in self._ask(RELATIONS) if each[0] not in self._skipped]
+        self._enums = [each for each in self._enums if each.name.startswith(f"TYPE {self._name_start}")]
+        self._functions = {oid: each for oid, each in self._functions.items() if each.call.startswith(self._name_start)}
+        yield from (line for enum in self._enums for line in enum.statements)
+        relations = self._relations = [
+            each
+            for each in self._ask(RELATIONS)
+            if each[0] not in self._skipped and str(each[2]).startswith(self._name_start)
+        ]
         names = self._names = {oid: str(name) for oid, _, name in relations}
         self._columns = {oid: list(self._ask(COLUMNS.format(oid))) for oid, kind, _ in relations if kind != "S"}
         sequences = self._sequences = [each for each in self._ask(SEQUENCES) if each[0] in names]
@@ -228,15 +241,17 @@ class Dump:
         yield from self._views(views, self._materialized, waiting, needs)
 
     def _extensions(self) -> Iterator[str]:
-        return iter(dumped_objects.extensions(self._ask))
+        return iter(dumped_objects.extensions(self._ask, self._only_schema))
 
     def _triggers(self) -> Iterator[str]:
         return dumped_objects.triggers(self._ask, self._names) if self._functions else iter(())
 
     def _schemas(self) -> Iterator[str]:
         for schema, remark in self._ask(SCHEMAS):
+            if self._only_schema not in ("", schema):
+                continue
             if schema != "public":
-                yield f"CREATE SCHEMA {schema};"
+                yield f"CREATE SCHEMA {'IF NOT EXISTS ' * bool(self._only_schema)}{schema};"
             if (schema, remark) != ("public", "standard public schema"):
                 yield from comment(f"SCHEMA {schema}", remark)
 

@@ -51,6 +51,7 @@ from consensus.ledger.ledger_facts import (
     to_snapshot,
 )
 from consensus.ledger.ledger_hosted import HostedState
+from consensus.ledger.ledger_moves import MovesState
 from consensus.ledger.ledger_packages import PackagesState
 from consensus.ledger.ledger_ports import PortsState
 from consensus.ledger.ledger_postgres import PostgresState
@@ -107,8 +108,9 @@ class LedgerState:
         self.hosted = self.hosted_part.nodes
         """The active members that run in a provider's container."""
         self.packages = PackagesState(lambda: self._facts)
-        self.ports = PortsState(lambda: self._facts, self.runs.is_stopped, self.run)
         self.postgres = PostgresState(lambda: self._facts)
+        self.moves = MovesState(lambda: self._facts, self.runs, self.postgres)
+        self.ports = PortsState(lambda: self._facts, self.moves.is_stopped_by_user, self.run)
         self.sites = SitesState(lambda: self._facts)
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
@@ -130,6 +132,7 @@ class LedgerState:
             self.ports,
             self.volumes,
             self.postgres,
+            self.moves,
         )
         self._parts = {part.name: part for part in (*own, *parts)}
         self._facts = Facts(limits)
@@ -282,6 +285,8 @@ class LedgerState:
             proposer = self._facts.active(context.proposer)
             if proposer is None or not proposer.trusted:
                 return refused("proposer", "only a trusted member proposes", context.proposer)
+        if self.moves.by_app and (held := self.moves.check_entry(entry)):
+            return held
         if self.ports.releases and (taken := self.ports.check_entry(entry)):
             return taken
         if isinstance(entry, ForPart):
@@ -304,6 +309,7 @@ class LedgerState:
         if isinstance(entry, RemoveApp) and is_done(result):
             self.runs.remove_app(entry.name)
             self.autoscale.remove_app(entry.name)
+            self.moves.remove_app(entry.name)
             self.ports.prune()
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)

@@ -42,6 +42,7 @@ from daemon.api.providers import node_services, provider_tasks, providers, sites
 from daemon.api.services import Services
 from daemon.api.sql import (
     database,
+    database_moves,
     db_instances,
     postgres,
     postgres_databases,
@@ -99,6 +100,7 @@ OPERATIONS: tuple[Operation[Any], ...] = (
     *s3_keys.OPERATIONS,
     *database.OPERATIONS,
     *db_instances.OPERATIONS,
+    *database_moves.OPERATIONS,
     *postgres.OPERATIONS,
     *postgres_databases.OPERATIONS,
     *postgres_dumps.OPERATIONS,

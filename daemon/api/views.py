@@ -114,6 +114,10 @@ def app_summary(services: Services, name: str) -> AppSummary:
         from daemon.api.apps.published import port_warnings
 
         debts += port_warnings(services, services.ports, name)
+    if state.moves.by_app:
+        from daemon.api.sql.move_warnings import move_warnings
+
+        debts += move_warnings(state, name)
     placed = _placed(services, name)
     manifest = decode_manifest(state.releases[name, app.current].manifest)
     is_stopped = state.runs.is_stopped(name)

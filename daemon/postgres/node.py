@@ -18,6 +18,7 @@ from daemon.postgres.archiver import delete_dead_archives
 from daemon.postgres.context import LEDGER_S, PostgresContext
 from daemon.postgres.leader import lead
 from daemon.postgres.member import MemberDriver
+from daemon.postgres.move_leases import fail_orphans
 from daemon.postgres.postmaster import LOG_FILE_BYTES, LOG_FILES, LOG_LINE_BYTES, LOG_NAME
 from daemon.postgres.programs import MAJOR, Programs
 from daemon.postgres.roles import keep_roles
@@ -71,6 +72,7 @@ class PostgresNode:
             nursery.start_soon(lead, self.context)
             nursery.start_soon(self._keep_tidy)
             nursery.start_soon(delete_dead_archives, self.context)
+            nursery.start_soon(fail_orphans, self.context)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(keep_roles, self.context, self.running)
             await self._follow_membership()

@@ -105,7 +105,8 @@ class PostgresService:
     async def run(self) -> None:
         """Wait until the mesh has a server or its remains, and then do this node's share until cancelled."""
         wait, state = self._core.pulse.reader(), self._core.ledger.state.postgres
-        while not (self._loaded or state.server or state.retired or state.dead_archives):
+        moves = self._core.ledger.state.moves
+        while not (self._loaded or state.server or state.retired or state.dead_archives or moves.by_app):
             await wait(inf)
         await self.node.run()
 

@@ -43,6 +43,7 @@ ALSO_NEEDED = {
     "freecloud nodes add": ["--provider", "render"],
     "freecloud db attach": ["--database"],
     "freecloud db shards forget": ["--yes"],
+    "freecloud db move": ["--to", "postgres"],
     "freecloud backup extract": ["--table", "orders", "-o", "-"],
     "freecloud backup schedule set": ["--every", "24h"],
 }

@@ -25,6 +25,7 @@ from typing import Any
 from mesh.errors import FailedError, FreecloudError
 from query.channel.lifeline import die_with
 
+NAME = "the process that calls the provider"
 PR_SET_DUMPABLE = 4
 TEXT_CHARS_MAX = 2000
 
@@ -74,17 +75,17 @@ def run(job: dict[str, Any]) -> dict[str, Any]:
     return perform(client, vault, job["request"], progress)
 
 
-def _unexpected(error: Exception) -> FreecloudError:
+def _unexpected(error: Exception, name: str = NAME) -> FreecloudError:
     """Describe a bug by its type and place. Its message may quote a token."""
     import traceback
 
     frame = traceback.extract_tb(error.__traceback__)[-1]
     why = f"{type(error).__name__} in {Path(frame.filename).name}, line {frame.lineno}"
     hint = "restart the node if freecloud was upgraded; otherwise report this bug"
-    return FailedError("the process that calls the provider failed", why=why, hint=hint, code="keeper.crashed")
+    return FailedError(f"{name} failed", why=why, hint=hint, code="keeper.crashed")
 
 
-def main(work: Callable[[dict[str, Any]], dict[str, Any]] = run) -> None:
+def main(work: Callable[[dict[str, Any]], dict[str, Any]] = run, name: str = NAME) -> None:
     die_with(int(sys.argv[1]))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     # The limit does not apply if the system pipes core dumps to a program. This also keeps debuggers out.
@@ -93,8 +94,8 @@ def main(work: Callable[[dict[str, Any]], dict[str, Any]] = run) -> None:
     try:
         last = work(json.loads(sys.stdin.readline()))
     except Exception as caught:
-        error = caught if isinstance(caught, FreecloudError) else _unexpected(caught)
-        texts = {name: getattr(error, name)[:TEXT_CHARS_MAX] for name in ("what", "why", "hint")}
+        error = caught if isinstance(caught, FreecloudError) else _unexpected(caught, name)
+        texts = {key: getattr(error, key)[:TEXT_CHARS_MAX] for key in ("what", "why", "hint")}
         last = {"error": {"code": error.stable_code, "kind": error.kind.value, **texts}}
     send(**last)
     os._exit(0)  # a thread may be blocked on standard input

@@ -67,7 +67,7 @@ PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages", "volumes"}
 PARTS_LEFT_OUT = {
     "ports": DERIVED,  # from the manifests of the restored releases
     **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),
-    **dict.fromkeys(("alerts", "autoscale"), HISTORY),  # the rules of autoscaling are in the manifest
+    **dict.fromkeys(("alerts", "autoscale", "moves"), HISTORY),  # the rules of autoscaling are in the manifest
 }
 
 WRITERS = {

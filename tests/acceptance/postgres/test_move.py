@@ -1,0 +1,165 @@
+"""`db move` copies an app's tables to the managed server, and an interrupted move leaves the app on its old data."""
+
+import signal
+
+import psycopg
+import pytest
+
+from tests.acceptance.postgres.test_databases import deploy, node, run, url_of  # noqa: F401 (fixtures)
+from tests.e2e.cluster import wait_until
+from tests.e2e.managed_postgres import connect
+
+# ruff: noqa: F811
+
+SCHEMA = r"""
+CREATE TYPE mood AS ENUM ('sad', 'ok');
+CREATE TABLE people (
+    id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, email citext UNIQUE, mood mood DEFAULT 'ok', doc jsonb,
+    photo bytea, born timestamptz, score float8 CHECK (score > 0), tags text[], span interval, price numeric,
+    twice int GENERATED ALWAYS AS (id * 2) STORED
+);
+CREATE TABLE "Notes" (id serial PRIMARY KEY, person int REFERENCES people DEFERRABLE, body text);
+CREATE TABLE events (id bigint PRIMARY KEY, what text) WITH (shard_by = hash, shard_key = id);
+CREATE INDEX by_body ON "Notes" (lower(body)) WHERE person IS NOT NULL;
+CREATE SEQUENCE tickets START 100;
+CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.body := NEW.body || '!'; RETURN NEW; END $$;
+CREATE TRIGGER shouted BEFORE INSERT ON "Notes" FOR EACH ROW EXECUTE FUNCTION shout();
+CREATE VIEW happy AS SELECT email FROM people WHERE mood = 'ok';
+COMMENT ON TABLE people IS 'it''s everyone'
+"""
+ROWS = r"""
+INSERT INTO people (email, doc, photo, born, score, tags, span, price) VALUES
+    ('A@x.org', '{"b": 1.50, "a": [null]}', '\x00ff', '2020-01-02 03:04+05', 0.1, '{a,"b c"}', '1 mon 2 s', 1.50),
+    (NULL, NULL, NULL, 'infinity', 1e300, '{}', NULL, 'NaN');
+INSERT INTO "Notes" (person, body) VALUES (1, E'tab\t, line\n\\. é');
+SELECT nextval('tickets');
+CREATE MATERIALIZED VIEW totals AS SELECT count(*) AS n FROM people
+"""
+
+
+def session(node, app):
+    return psycopg.connect(url_of(node, app), autocommit=True)
+
+
+def database_of(node, app):
+    return url_of(node, app).rpartition("/")[2]
+
+
+def wait_for_database(node, app, name):
+    wait_until(f"{app} runs on {name}", lambda: database_of(node, app) == name)
+
+
+def warnings(node):
+    return "\n".join(node.status()["warnings"])
+
+
+def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
+    deploy("old-shop", "database: true\n")
+    deploy("old-jobs", "database: old-shop\n")
+    deploy("old-idle", "database: old-shop\n")
+    run(node, "apps", "stop", "old-idle")
+    with session(node, "old-shop") as old, connect(node, "freecloud") as owner:
+        owner.execute("CREATE EXTENSION IF NOT EXISTS citext")
+        for script in (SCHEMA, ROWS, "INSERT INTO events SELECT n, 'e' FROM generate_series(1, 50) n"):
+            old.execute(script)
+        people = old.execute("SELECT p::text FROM people p ORDER BY id").fetchall()
+        owner.execute("CREATE TABLE public.rates (n int); GRANT SELECT ON public.rates TO app_old_shop")
+
+    assert "shares the database of old-shop" in run(node, "db", "move", "old-jobs", "--to", "postgres", status=4)
+    asked = run(node, "db", "move", "old-shop", "--to", "postgres", status=2)
+    assert all(text in asked for text in ("stop old-shop, old-jobs\n", "copy 3 tables", "public.rates", "--yes"))
+    done = node.run("db", "move", "old-shop", "--to", "postgres", "--yes", "--json")
+    assert done.status == 0, done.err
+    assert (done.json["rows"], done.json["started"]) == (53, ["old-shop", "old-jobs"])
+
+    wait_for_database(node, "old-jobs", "old-shop")
+    assert node.client.get("/v1/apps/old-idle")["stopped"]
+    with session(node, "old-shop") as new, connect(node, "freecloud") as owner:
+        assert new.execute("SELECT p::text FROM people p ORDER BY id").fetchall() == people
+        assert new.execute("SELECT count(*) FROM happy WHERE email = 'a@X.org'").fetchone() == (1,)
+        assert new.execute("INSERT INTO people (email) VALUES ('b@x.org') RETURNING id > 2").fetchone() == (True,)
+        new.execute("INSERT INTO \"Notes\" (body) VALUES ('new')")
+        assert new.execute('SELECT body FROM "Notes" ORDER BY id').fetchall() == [("tab\t, line\n\\. é!",), ("new!",)]
+        rest = "SELECT nextval('tickets') > 100, n, obj_description('people'::regclass), to_regclass('by_body')::text"
+        assert new.execute(f"{rest} FROM app_old_shop.totals").fetchone() == (True, 2, "it's everyone", "by_body")
+        with pytest.raises(psycopg.errors.ForeignKeyViolation):
+            new.execute('INSERT INTO "Notes" (person) VALUES (99)')
+        assert owner.execute("SELECT count(*) FROM app_old_shop.people").fetchone() == (2,)
+        owner.execute("DROP SCHEMA app_old_shop CASCADE; DROP TABLE public.rates")
+
+    assert "already" in run(node, "db", "move", "old-shop", "--to", "postgres")
+    deploy("old-shop", "database: true\nenv: {AGAIN: '1'}\n")
+    assert database_of(node, "old-shop") == "old-shop"
+    run(node, "apps", "rollback", "old-shop")
+    assert database_of(node, "old-shop") == "old-shop"
+
+
+def begin_blocked_move(node, app, writer):
+    """Start a move that has stopped the app and waits for the writer's transaction."""
+    writer.execute("BEGIN; INSERT INTO notes VALUES (2)")
+    command = node.begin("db", "move", app, "--to", "postgres", "--yes")
+    wait_until("the app is stopped for the move", lambda: "copies its database" in warnings(node))
+    return command
+
+
+def test_a_killed_command_leaves_the_app_on_its_old_data(node, deploy):
+    deploy("halted", "database: true\n")
+    with session(node, "halted") as writer:
+        writer.execute("CREATE TABLE notes (n int); INSERT INTO notes VALUES (1)")
+        with begin_blocked_move(node, "halted", writer) as command:
+            assert "is being moved" in deploy("halted", "database: true\nenv: {A: b}\n", status=4)
+            with pytest.raises(Exception, match="is being moved"):
+                node.client.delete("/v1/apps/halted")
+            command.kill()
+        wait_until("the move has failed", lambda: "failed (it was interrupted)" in warnings(node))
+        writer.execute("COMMIT")
+    assert database_of(node, "halted") == "freecloud"
+
+    assert "2 rows in 1 table" in run(node, "db", "move", "halted", "--to", "postgres", "--yes")
+    assert "halted: the move" not in warnings(node)
+
+
+@pytest.mark.soak
+def test_the_leader_starts_the_app_when_the_moving_node_freezes(mesh, node, deploy):
+    other = next(each for each in mesh.nodes if each is not node)
+    deploy("frozen", "database: true\n")
+    with psycopg.connect(url_of(node, "frozen"), autocommit=True) as writer:
+        writer.execute("CREATE TABLE notes (n int)")
+        with begin_blocked_move(node, "frozen", writer) as command:
+            node.signal_daemon(signal.SIGSTOP)
+            try:
+                wait_until("the leader ends the move", lambda: "stopped working on it" in warnings(other), 180)
+            finally:
+                node.signal_daemon(signal.SIGCONT)
+            assert command.wait(120) != 0
+    mesh.settle()
+    assert database_of(other, "frozen") == "freecloud"
+
+
+@pytest.mark.soak
+def test_a_database_with_data_of_its_own_is_never_replaced(node, deploy):
+    deploy("taken", "database: true\n")
+    run(node, "db", "postgres", "create", "taken")
+    run(node, "db", "query", "--database", "taken", "CREATE TABLE mine AS SELECT 1 AS n")
+    assert "already has data" in run(node, "db", "move", "taken", "--to", "postgres", "--yes", status=1)
+    assert "keeps its contents" in run(node, "db", "move", "taken", "--to", "postgres", "--yes", "--empty")
+    with session(node, "taken") as new:
+        assert new.execute("SELECT n FROM mine").fetchall() == [(1,)]
+
+
+@pytest.mark.soak
+def test_another_writer_fails_the_move_and_the_next_attempt_replaces_the_copy(node, deploy):
+    deploy("busy", "database: true\n")
+    with session(node, "busy") as writer:
+        writer.execute("CREATE TABLE notes (id serial); INSERT INTO notes SELECT generate_series(1, 20000)")
+        with node.begin("db", "move", "busy", "--to", "postgres", "--yes") as command:
+            wait_until("the app is stopped for the move", lambda: "copies its database" in warnings(node))
+            writer.execute("INSERT INTO notes VALUES (0)")
+            while command.poll() is None:
+                writer.execute("INSERT INTO notes SELECT 0 FROM pg_sleep(0.05)")
+            assert "another client is changing the tables" in command.stderr.read()
+        (count,) = writer.execute("SELECT count(*) FROM notes").fetchone()
+    assert database_of(node, "busy") == "freecloud"
+    with connect(node, "busy") as leftover:
+        assert leftover.execute("SELECT count(*) >= 20000 FROM notes").fetchone() == (True,)
+    assert f"{count} rows" in run(node, "db", "move", "busy", "--to", "postgres", "--yes")

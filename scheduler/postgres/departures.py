@@ -11,15 +11,9 @@ from scheduler.postgres.health import RECOVER, SEE_STATUS, Health
 from scheduler.postgres.model import Standing
 
 
-def _takers(health: Health, node: NodeId) -> list[NodeId]:
-    """List the other nodes that can hold a copy now."""
-    staying = health.others(node, Standing.STAYING)
-    return [each for each in staying if each in health.reports and not health.reports[each].is_disk_full]
-
-
 def stop_pending(health: Health, node: NodeId) -> str:
     """Say what a stopping node should wait for. Return "" if waiting would not keep the server available."""
-    server, takers = health.server, len(_takers(health, node))
+    server, takers = health.server, len(health.takers(node))
     if server.origin is not Origin.EXISTING or not health.is_up(server.primary):
         return ""
     is_last = health.hosts[node].standing is Standing.LEAVING and takers == health.possible_without(node) == 1
@@ -78,8 +72,8 @@ def drain_warnings(health: Health, node: NodeId, retired: Iterable[Retired]) -> 
         found.append(f"without {name}, PostgreSQL has a single copy, which is lost if that node's disk fails")
     elif member is not None and left < CHAIN_MAX:
         found.append(f"without {name}, PostgreSQL cannot fail over, and writes wait while either other node is down")
-    absent = set(health.others(node, Standing.STAYING, Standing.STOPPING)) - set(_takers(health, node))
-    if member in server.chain[:2] and absent and len(_takers(health, node)) < 2:
+    absent = set(health.others(node, Standing.STAYING, Standing.STOPPING)) - set(health.takers(node))
+    if member in server.chain[:2] and absent and len(health.takers(node)) < 2:
         names = ", ".join(sorted(health.hosts[each].name for each in absent))
         found.append(f"PostgreSQL cannot leave {name} while {names} cannot hold a copy; start, repair or drain {names}")
     if any(each.node == node and each.keep is Keep.ALWAYS for each in retired):
@@ -101,7 +95,7 @@ def removal_obstacle(health: Health, node: NodeId, retired: Iterable[Retired]) -
         why = "it has the primary" if server.in_sync and server.standby else "it has the only current copy"
         if health.is_up(server.primary):
             return why, drain
-        return why, "wait for the failover" if health.is_failing_over else f"start it, or see {RECOVER}"
+        return None if health.can_promote else (why, f"start it, or see {RECOVER}")
     is_copy = node in (each.node for each in server.chain) or Keep.UNTIL_IN_SYNC in keeps
     if is_copy and not health.is_up(server.primary):
         return f"it has a copy, and {health.trouble(server.primary)}", SEE_STATUS

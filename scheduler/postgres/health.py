@@ -79,6 +79,11 @@ class Health:
             if self.server.member_on(each) or (host.is_durable and not self.reports.get(each, Report()).unfit)
         ]
 
+    def takers(self, node: NodeId) -> list[NodeId]:
+        """List the other nodes that can hold a copy now."""
+        staying = self.others(node, Standing.STAYING)
+        return [each for each in staying if each in self.reports and not self.reports[each].is_disk_full]
+
     def possible_without(self, node: NodeId) -> int:
         """Count the other nodes that are expected to hold a copy, even if they are down now."""
         return len(self.others(node, Standing.STAYING, Standing.STOPPING))
@@ -106,10 +111,17 @@ class Health:
         return self.commits and self.server.in_sync and self.streams(self.server.spare) and self.has_quorum
 
     @property
+    def can_promote(self) -> bool:
+        """Whether the primary is down, and a running standby has every acknowledged commit."""
+        return self.server.in_sync and self.is_up(self.server.standby) and not self.is_up(self.server.primary)
+
+    @property
     def is_failing_over(self) -> bool:
-        """Whether the leader is about to promote the standby."""
-        server = self.server
-        return self.has_quorum and server.in_sync and self.is_up(server.standby) and not self.is_up(server.primary)
+        """Whether the leader is about to promote the standby. That needs a node for a new standby, or a drain."""
+        server, node = self.server, self.server.primary.node
+        has_successor = len(server.members) > 2 or node in self.reports or len(self.takers(node)) > 1
+        is_expected_back = self.hosts[node].standing in (Standing.STAYING, Standing.STOPPING)
+        return self.has_quorum and self.can_promote and (has_successor or not is_expected_back)
 
     def trouble(self, member: Member) -> str:
         """Describe a member that does not work, as in "the standby on n2 does not answer"."""
@@ -170,6 +182,9 @@ class Health:
             hint = "the mesh needs a quorum to start or replace it; see `freecloud status`"
         elif self.is_failing_over and server.standby is not None:
             hint = f"the standby on {self.name(server.standby)} takes over unless it returns within seconds"
+        elif self.can_promote:
+            name = self.name(primary)
+            hint = f"start {name}, or promote the standby without loss by `freecloud nodes drain {name}`"
         elif primary.node not in self.reports:
             hint = f"start {self.name(primary)}, or if it is lost, see {RECOVER}"
         elif problem := self.report(primary).problem:

@@ -71,7 +71,7 @@ def _fails(health: Health, member: Member) -> bool:
 
 def _of_member(health: Health, member: Member) -> Source:
     server, what = health.server, f"the {health.role(member)} on {health.name(member)}"
-    if member == server.primary and health.is_up(member):
+    if (member == server.primary and health.is_up(member)) or (member == server.standby and health.can_promote):
         return Source(member, what, "no commit is lost now, but new ones are on one disk until there is a standby")
     if health.report(member).state is State.BROKEN:
         return Source(member, what, f"it may lack commits, because {health.report(member).problem}")

@@ -222,6 +222,9 @@ NEVER_MET = {
 OF_VOLUMES = {name for name, kind in vars(volumes).items() if is_typeddict(kind)}
 """Volumes need restic, so the tests that use tests/e2e/volume_commands.py check these documents and commands."""
 
+ASKED_ELSEWHERE = ("/v1/volumes/", "/v1/db/postgres")
+"""The managed PostgreSQL needs its packages, so its own tests check its documents and commands."""
+
 MAYBE_MET = {"SandboxProblem"}
 """Documents that depend on the machine and the user."""
 
@@ -374,8 +377,9 @@ def test_every_answer_is_as_the_document_of_the_api_says(
     _refusals(ask)
     _the_end(ask, second)
     every = {(method, path) for path, methods in ask.paths.items() for method in methods}
-    assert ask.asked == {(method, path) for method, path in every if not path.startswith("/v1/volumes/")}
-    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - OF_VOLUMES == NEVER_MET
+    assert ask.asked == {(method, path) for method, path in every if not path.startswith(ASKED_ELSEWHERE)}
+    of_postgres = {name for name in ask.check.schemas if name.startswith("Postgres")}
+    assert set(ask.check.schemas) - ask.check.met - MAYBE_MET - OF_VOLUMES - of_postgres == NEVER_MET
 
 
 def _members(ask: Asker, second: Daemon) -> None:
@@ -725,5 +729,6 @@ def test_every_command_prints_what_its_page_says(
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
     run.add("proxy")  # it runs until it is interrupted; shared/test_ports.py checks it
     run |= {name for name in PRINTED if name.startswith("volumes ")}  # see OF_VOLUMES
+    run |= {name for name in PRINTED if name.startswith("db postgres")}  # see ASKED_ELSEWHERE
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

@@ -1,5 +1,7 @@
 """Copies a session's bytes between a socket and a tunnel, on the client's node and on the primary's.
 
+Small messages are copied in the callbacks of the reactor and of the link. A task wakes when it is necessary to wait.
+
 The client's node ends the session: it resets the tunnel soon after the client has left, even if the server is silent.
 That cancels the work on the primary's node, including answers that wait for the standby.
 """
@@ -7,13 +9,16 @@ That cancels the work on the primary's node, including answers that wait for the
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
 
 import trio
 
 from mesh.errors import FreecloudError
 from mesh.http.reactor import ReactorStream
 from mesh.http.streams import BROKEN, PIECE_BYTES
-from mesh.rpc.tunnel import Tunnel
+from mesh.rpc.tunnel import RemoteTunnel, Tunnel
 from query.attached.commit_watch import CommitWatch
 from scheduler.services.streams import abort
 
@@ -33,7 +38,7 @@ async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
 
     async def carry_requests() -> None:
         try:
-            while piece := await client.receive_some(PIECE_BYTES):
+            while piece := await _pass_to_tunnel(client, tunnel, lambda: True):
                 client.on_ready = watch_client  # the tunnel may be full
                 watch_client()
                 await tunnel.send_all(piece)
@@ -46,11 +51,8 @@ async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
         async with trio.open_nursery() as nursery:
             scope = nursery.cancel_scope
             nursery.start_soon(carry_requests)
-            try:
-                while piece := await tunnel.receive_some(PIECE_BYTES):
-                    await client.send_all(piece)
-            except BROKEN:
-                pass  # the caller closes the socket, and the SQL process tells its client
+            with suppress(*BROKEN):  # the caller closes the socket, and the SQL process tells its client
+                await _copy_to_socket(tunnel, client)
             scope.cancel()
     finally:
         abort(tunnel)
@@ -63,8 +65,7 @@ async def carry_server(
 
     async def carry_requests() -> None:
         try:
-            while piece := await tunnel.receive_some(PIECE_BYTES):
-                await server.send_all(piece)
+            await _copy_to_socket(tunnel, server)
             await server.send_eof()
         except OSError:
             pass  # the other direction still delivers the server's last error
@@ -74,10 +75,57 @@ async def carry_server(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(carry_requests)
         try:
-            while piece := await server.receive_some(PIECE_BYTES):
+            while piece := await _pass_to_tunnel(server, tunnel, partial(watch.is_clear, database)):
                 if not watch.is_clear(database):
                     await watch.catch_up(barrier)
                 await tunnel.send_all(piece)
         except (*BROKEN, FreecloudError):
             pass  # the caller closes the tunnel, and the client's node reports the lost connection
         nursery.cancel_scope.cancel()
+
+
+async def _pass_to_tunnel(stream: ReactorStream, tunnel: Tunnel, may_pass: Callable[[], bool]) -> bytes:
+    """Forward in a callback until a piece must wait, and return that piece, or b"" at EOF.
+
+    Args:
+        may_pass: Is called after each piece was received.
+    """
+    if stream.readable or not isinstance(tunnel, RemoteTunnel):
+        return await stream.receive_some(PIECE_BYTES)
+    left = b""
+
+    def look() -> None:
+        nonlocal left
+        try:
+            piece = stream.receive_now(PIECE_BYTES)
+        except OSError:
+            piece = b""  # the task's own read ends too
+        if piece and may_pass() and (link := tunnel.queue(piece)) is not None:
+            stream.reactor.send_soon(link)
+            if stream.readable:
+                stream.rouse()
+        elif piece is not None:
+            left = piece
+            stream.rouse()
+
+    await stream.rest(look, inf)
+    return left or await stream.receive_some(PIECE_BYTES)
+
+
+async def _copy_to_socket(tunnel: Tunnel, stream: ReactorStream) -> None:
+    """Copy until the tunnel's EOF."""
+
+    def take(piece: bytes) -> bool:
+        if stream.unsent:
+            return False
+        try:
+            if not stream.push(piece):
+                stream.flush()  # the reactor sends the rest when there is room
+        except OSError:
+            return False  # the task's own write fails too
+        return True
+
+    receive = partial(tunnel.receive_declined, take) if isinstance(tunnel, RemoteTunnel) else tunnel.receive_some
+    while piece := await receive(PIECE_BYTES):
+        await stream.send_all(piece)
+    await stream.send_all(b"")

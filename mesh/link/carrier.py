@@ -22,6 +22,9 @@ class Carrier(Protocol):
     def wake(self) -> None:
         """Schedule the connection's queued frames to be sent to the peer."""
 
+    def flush(self) -> None:
+        """Send the queued frames now, as far as that does not block."""
+
     def notify(self, lane: Priority, payload: bytes) -> bool:
         """Queue a one-way message. Return False if the connection is closing or the queue is full."""
 

@@ -262,6 +262,10 @@ class Link:
         else:
             self._rouse()
 
+    def flush(self) -> None:
+        """Send the queued frames now, as far as that does not block."""
+        self._answer()
+
     def _rouse(self) -> None:
         """Wake the task that writes queued frames to the connection."""
         self._parked = False

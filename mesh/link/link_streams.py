@@ -66,6 +66,8 @@ class MuxStream:
         self._queue_bytes = STREAM_QUEUE_BYTES
         self._readable = trio.lowlevel.ParkingLot()
         self._writable = trio.lowlevel.ParkingLot()
+        self.on_data: Callable[[bytes], bool] | None = None
+        """Is offered each piece that no earlier one waits in front of. If it returns True, the reader never sees it."""
         self.on_broken: Callable[[], None] | None = None  # called once, when the stream breaks
         self.on_closed: Callable[[], None] | None = None  # called once, when the stream is closed locally
 
@@ -75,6 +77,14 @@ class MuxStream:
         self._link.mux.send(self._number, payload, end=end)
         self._end_sent = end
         self._link.wake()
+
+    def queue(self, payload: bytes) -> Carrier | None:
+        """Queue one message and return the link, which the caller must flush. Return None if `send` is needed."""
+        link = self._link
+        if self._broken is not None or self._closed or link.mux.queued_bytes(self._number) > self._queue_bytes:
+            return None
+        link.mux.send(self._number, payload)
+        return link
 
     async def receive(self, bytes_max: int) -> bytes | None:
         """Return the next complete message, or None at the end of the stream.
@@ -159,6 +169,11 @@ class MuxStream:
     # Called by the link.
 
     def arrived(self, event: StreamData) -> None:
+        if self.on_data is not None and not (self._arrived or event.end) and self.on_data(event.payload):
+            self._link.mux.consumed(self._number, len(event.payload))
+            if self._link.mux.has_frames():
+                self._link.wake()
+            return
         if event.payload or not event.end:
             self._arrived.append((event.payload, event.more))
         self._end_arrived = event.end

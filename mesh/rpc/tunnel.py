@@ -11,6 +11,7 @@ from typing import Protocol
 
 import trio
 
+from mesh.link.carrier import Carrier
 from mesh.link.framing import PAYLOAD_BYTES_MAX
 from mesh.link.link_streams import MuxStream
 from mesh.link.mux_events import ResetReason
@@ -71,6 +72,19 @@ class RemoteTunnel:
     async def receive_some(self, bytes_max: int = 64 * 1024) -> bytes:
         await self.accept()
         return await self._stream.receive_some(bytes_max)
+
+    def queue(self, payload: bytes) -> Carrier | None:
+        """Queue bytes from a callback, and return the link to flush. Return None if `send_all` is needed instead."""
+        return self._stream.queue(payload) if self.accepted else None
+
+    async def receive_declined(self, take: Callable[[bytes], bool], bytes_max: int) -> bytes:
+        """Receive like `receive_some`, but offer what arrives to the callback `take` until that returns False."""
+        await self.accept()
+        self._stream.on_data = take
+        try:
+            return await self._stream.receive_some(bytes_max)
+        finally:
+            self._stream.on_data = None
 
     async def send_eof(self) -> None:
         await self.accept()

@@ -45,7 +45,7 @@ async def read_rest(stream):
 
 
 async def is_silent(stream):
-    with trio.move_on_after(1):
+    with trio.move_on_after(0.2):
         await stream.receive_some(1)
         return False
     return True
@@ -277,13 +277,13 @@ async def test_a_slow_reader_holds_the_writer_back_and_gets_everything(tmp_path,
         client, backend = await node.session()
         writer, reader = (client, backend) if is_upload else (backend, client)
         nursery.start_soon(write, writer)
-        await trio.sleep(5)
+        await trio.sleep(0.5)
         assert not sent.is_set()
         assert await read(reader, len(data)) == data
 
 
 async def test_a_client_that_stops_reading_is_disconnected(tmp_path):
-    async with running(tmp_path, replace(DEFAULT_LIMITS, stalled_s=5)) as node:
+    async with running(tmp_path, replace(DEFAULT_LIMITS, stalled_s=0.5)) as node:
         _client, backend = await node.session()
         with pytest.raises(trio.BrokenResourceError):
             await backend.send_all(message(b"d", bytes(5_000_000)))

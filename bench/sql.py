@@ -9,6 +9,8 @@ TPC-B's tables have 64 branches here, so that 64 clients do not all wait for one
 
 The parts `200k-rows` and `2m-rows` measure one COPY, a GROUP BY and a join over that many rows, and peak memory. The
 part `tls` compares reads and logins over loopback TCP with and without TLS, as an app makes them.
+
+`bench.sql_postgres` measures the managed PostgreSQL server.
 """
 
 from __future__ import annotations
@@ -153,14 +155,16 @@ def _count(clients: int) -> str:
     return "1 client" if clients == 1 else f"{clients} clients"
 
 
-def pgbench(folder: Path, load: Load, clients: int, conninfo: str) -> Callable[[], float]:
+def pgbench(
+    folder: Path, load: Load, clients: int, conninfo: str, program: Path | str = "pgbench", seconds: int = SECONDS
+) -> Callable[[], float]:
     """Transactions a second."""
     script = folder / f"{load.name}.sql"
     script.write_text(load.script)
-    words = ["--protocol=prepared", "--no-vacuum", f"--client={clients}", "--jobs=1", f"--time={SECONDS}"]
+    words = ["--protocol=prepared", "--no-vacuum", f"--client={clients}", "--jobs=1", f"--time={seconds}"]
 
     def take() -> float:
-        done = subprocess.run(["pgbench", *words, f"--file={script}", conninfo], capture_output=True, text=True)
+        done = subprocess.run([program, *words, f"--file={script}", conninfo], capture_output=True, text=True)
         rate, failed = RATE.search(done.stdout), FAILED.search(done.stdout)
         if done.returncode or rate is None or (failed is not None and failed[1] != "0"):
             raise NotMeasuredError(f"pgbench failed: {(done.stderr or done.stdout).strip()[-300:]}")

@@ -206,7 +206,7 @@ def test_databases_are_checked_and_keep_the_server_from_being_removed(monkeypatc
 def test_an_unfinished_database_is_remembered_and_cannot_be_bound():
     mesh = Mesh("a")
     assert mesh.say(BeginDatabase(SERVER, "shop", is_drop=False)) == "done"
-    assert (mesh.say(ChangeDatabase("shop", "web")), mesh.say(RemoveServer(SERVER))) == ("missing", "conflict")
+    assert (mesh.say(ChangeDatabase("shop", "web")), mesh.say(RemoveServer(SERVER))) == ("not-found", "conflict")
     assert mesh.say(PutDatabase(SERVER, Database("shop", extensions=("vector",)))) == "done"
     assert mesh.say(ChangeDatabase("shop", "web")) == mesh.say(ChangeDatabase("shop", extensions=("bloom",))) == "done"
     assert mesh.say(ChangeDatabase("shop", "other")) == "conflict"

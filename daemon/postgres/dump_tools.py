@@ -64,7 +64,7 @@ async def run_dump(context: PostgresContext, port: int, name: str, give: Give, *
             await _create_dump_role(session, name, password)
             settings = await read_settings(session, name)
     if preparing.cancelled_caught:
-        raise DeadlineError(f"cannot dump {name}", why="the PostgreSQL server does not commit", hint=STATUS_HINT)
+        raise DeadlineError(f"cannot dump {name}", why="the PostgreSQL server does not answer", hint=STATUS_HINT)
     environment = {"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGDATABASE": name, "PGUSER": role}
     environment |= {
         "PGPASSWORD": password,
@@ -99,6 +99,7 @@ async def _create_dump_role(session: Session, name: str, password: str) -> None:
     if await session.value(IS_READY, role_of(name), dump_role_of(name)):
         return
     role = quote_name(dump_role_of(name))
+    await session.script("SET synchronous_commit = local")  # a dump must also work while the standby is missing
     await session.script("BEGIN; SELECT pg_advisory_xact_lock(hashtext('freecloud dump roles'))")
     if not await session.value(IS_READY, role_of(name), dump_role_of(name)):
         await session.script(

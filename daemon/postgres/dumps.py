@@ -147,7 +147,8 @@ async def copy_database(node: PostgresNode, port: int, source: str, target: str,
 
 async def serve(node: PostgresNode, header: bytes, tunnel: Tunnel) -> None:
     """Run a dump or a load for another node, or for this one."""
-    context, frames, request = node.context, _Frames(tunnel), MESSAGES.decode(header)
+    context, frames = node.context, _Frames(tunnel)
+    request: object = MESSAGES.decode(header)
     if not isinstance(request, Dump | Load):
         raise ProtocolError("invalid request for a dump")
     running, slots = node.router.local_primary(), node.dump_slots

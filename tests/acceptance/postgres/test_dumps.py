@@ -9,7 +9,7 @@ from bench.meshes import scratch
 from daemon.postgres.node import DUMPS_MAX
 from mesh.errors import FreecloudError, UpgradeNeeded
 from tests.e2e.cluster import cluster, wait_until
-from tests.e2e.managed_postgres import PATH, connect, wait_for_copies
+from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.tools import postgres_homes
 from tests.tools.archives import read_entries
 from tests.tools.backup_homes import PASSPHRASE, run
@@ -202,12 +202,16 @@ def test_few_dumps_run_at_once_and_a_change_of_the_primary_breaks_them_off(mesh,
 
 
 @pytest.mark.soak
-def test_a_restore_brings_the_server_back_before_the_apps_and_can_be_resumed(node, tmp_path):
-    postgres_homes.use_postgres(node, tmp_path)
-    run(node, "backup", "create", str(archive := tmp_path / "mesh.fcbackup"))
+def test_a_restore_brings_the_server_back_before_the_apps_and_can_be_resumed(tmp_path):
+    with scratch() as folder, postgres_cluster(folder, 1) as old:
+        (node,) = old.nodes
+        node.environment["FREECLOUD_BACKUP_PASSPHRASE"] = PASSPHRASE
+        fill(node)
+        postgres_homes.use_postgres(node, tmp_path)
+        report = json.loads(run(node, "backup", "create", str(archive := tmp_path / "mesh.fcbackup"), "--json"))
     with scratch() as folder, cluster(folder) as fresh:
         fresh.environment |= mirror_environment() | {"FREECLOUD_BACKUP_PASSPHRASE": PASSPHRASE}
-        new, report = fresh.add(), json.loads(run(node, "backup", "verify", str(archive), "--json"))
+        new = fresh.add()
         new.client.call("PUT", "/v1/backup/restore", body={"archive_id": report["id"]})
         fill(new)  # as an interrupted restore leaves it
         restored = json.loads(run(new, "backup", "restore", str(archive), "--json"))

@@ -24,6 +24,7 @@ from consensus.ledger.ledger_runs import AppRuns
 from consensus.ledger.ledger_sites import SiteRecord
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.ledger_vault import VaultSnapshot
+from consensus.ledger.postgres_records import Database, PostgresSnapshot, Server
 from consensus.ledger.records import ApiToken, App, Release, SecretRecord
 from consensus.ledger.volume_records import AppVolumes, VolumesSnapshot
 from daemon.backup import saving
@@ -59,11 +60,21 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
         "app node volumes",
         {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem": NODES},
     ),
+    PostgresSnapshot: ("server databases", {"retired": NODES, "dead_archives unfinished": HISTORY}),
+    Server: (
+        "files settings",  # of the packages, only the major version
+        {
+            "id epoch revision generation origin peaks": DERIVED,
+            "platform chain joiner in_sync is_alone": NODES,
+            "created_ms changed_ms reason": HISTORY,
+        },
+    ),
+    Database: ("name app extensions", {"created_ms": HISTORY}),
     RemoteRecord: ("name kind settings prefix cap_bytes added_ms", {}),
 }
 """For each record: the fields that are saved, and those that are left out, by reason."""
 
-PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages", "volumes"}
+PARTS_SAVED = {"runs", "domains", "vault", "sites", "packages", "volumes", "postgres"}
 PARTS_LEFT_OUT = {
     "ports": DERIVED,  # from the manifests of the restored releases
     **dict.fromkeys(("layout", "groups", "hosted", "services", "sleep"), NODES),
@@ -78,6 +89,7 @@ WRITERS = {
     "daemon/apps/domains/issuer.py": "tls:",
     "daemon/monitoring/export/store.py": "telemetry:destinations",
     "daemon/files/remotes/records.py": "storage:remotes",
+    "daemon/postgres/node.py": "postgres:",
     "daemon/files/s3/keys.py": "s3:key:",
     "daemon/secrets/app_secrets.py": "env:",
     "daemon/secrets/bucket_keys.py": "bucket:",

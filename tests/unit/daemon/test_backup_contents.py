@@ -156,6 +156,6 @@ def test_the_settings_of_a_removed_bucket_do_not_pass_to_its_namesake(monkeypatc
     )
     assert [
         each
-        for each in trio.run(saving.read_section, services, services.files, None, "apps")
+        for each in trio.run(saving.read_section, services, services.files, None, None, "apps", 0)
         if each[0] == "bucket_settings"
     ] == [new]

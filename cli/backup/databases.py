@@ -32,6 +32,7 @@ from cli.backup.databases_session import OWNER, Session, explained, sqlstate
 from cli.backup.sections import Context, Counts, unknown_entry
 from cli.db import shards
 from cli.db.dumped_objects import OWN_SCHEMAS
+from cli.db.postgres.dumps import LEVEL as POSTGRES_LEVEL
 from cli.db.postgres.dumps import managed_databases
 from mesh.errors import ConflictError, FreecloudError
 
@@ -64,7 +65,7 @@ BUSY = "writers changed more sharded rows than the buffer holds while they were 
 def save(archive: SectionWriter, context: Context) -> Counts:
     with explained("cannot list the databases"), closing(Session(context.home)) as session:
         databases = list(session.rows(DATABASES))
-    managed = managed_databases(context.client)
+    managed = managed_databases(context.client) if context.mesh_level >= POSTGRES_LEVEL else {}
     counts: Counter[str] = Counter(databases=0, tables=0, rows=0)
     roles: dict[str, Role] = {}
     for name, use in databases:

@@ -13,6 +13,7 @@ from cli.backup import drill, postgres, sections, target, volumes
 from cli.backup.archive import Reader, SectionWriter, Writer
 from cli.backup.encryption import ArchiveKey
 from cli.backup.locations import Location
+from cli.backup.records import mesh_level
 from cli.backup.sections import Context, Counts
 from daemon.version import FEATURE_LEVEL, VERSION
 from mesh.errors import ConflictError, NoQuorumError, UpgradeNeeded
@@ -57,6 +58,7 @@ def create(location: Location, key: ArchiveKey, context: Context) -> MeshBackup:
     }
     warnings: list[str] = []
     context = replace(context, archive_id=str(manifest["id"]), warn=recording(context.warn, warnings))
+    context = replace(context, mesh_level=mesh_level(context.client))
     counts: Counts = {}
     with location.create() as write:
         writer = Writer(write, key, manifest)

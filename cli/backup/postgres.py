@@ -50,7 +50,7 @@ def save(archive: SectionWriter, context: Context) -> Counts:
 
 
 def _read(context: Context) -> list[tuple[str, dict[str, Any]]]:
-    if mesh_level(context.client) < LEVEL:  # the node may not know the section
+    if context.mesh_level < LEVEL:  # the node may not know the section
         return []
     try:
         return read_records(context, "postgres")
@@ -92,6 +92,8 @@ def check_unchanged(context: Context) -> None:
     Raises:
         ConflictError: An app has moved to the server meanwhile, and a restore would start it on its former tables.
     """
+    if context.mesh_level < LEVEL:  # the node would have refused the apps if it had a database by then
+        return
     for name, app in sorted(managed_databases(context.client).items()):
         if app and context.postgres_apps.get(name) != app:
             why = f"{app} got its PostgreSQL database during the backup"

@@ -26,7 +26,7 @@ def read_records(context: Context, section: str) -> list[tuple[str, dict[str, An
     """Return the kind and the fields of each record, and show the daemon's warnings. The ledger's limits bound them."""
     records = []
     query: dict[str, object] = {"section": section}
-    if mesh_level(context.client) >= TELLS_LEVEL:
+    if context.mesh_level >= TELLS_LEVEL:
         query["level"] = FEATURE_LEVEL
     for line in context.client.lines("GET", PATH, query=query, timeout=TIMEOUT_S):
         kind, fields = line["kind"], json.loads(line["fields"])

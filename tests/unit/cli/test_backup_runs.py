@@ -64,6 +64,7 @@ def runs(tmp_path, monkeypatch):
     monkeypatch.setattr(sections, "SECTIONS", ("apps",))
     monkeypatch.setattr(sections, "load", lambda name: made)
     monkeypatch.setattr(operations, "mesh_id", lambda client: "aaaaaaaa1111")
+    monkeypatch.setattr(operations, "mesh_level", lambda client: operations.LEVEL)
     monkeypatch.setattr(schedule_child, "time", SimpleNamespace(time=lambda: next(clock), monotonic=lambda: 0.0))
     return made
 

@@ -236,8 +236,11 @@ class Health:
         return self.trouble(third) if third else "no third node is ready for a copy"
 
     def _member_problems(self) -> Iterator[Problem]:
-        for member in self.server.members:
+        members = self.server.members
+        for upstream, member in zip((None, *members), members, strict=False):
             name, report = self.name(member), self.report(member)
+            if upstream is not None and self.is_up(member) and not self.is_up(upstream):
+                continue  # it only says that it cannot replicate
             who, hint = f"PostgreSQL's {self.role(member)} on {name}", f"see `freecloud db postgres logs --on {name}`"
             if report.problem and (self.is_serving or member != self.server.primary):
                 yield Problem(FAILING, name, f"{who} is failing: {report.problem}", hint)

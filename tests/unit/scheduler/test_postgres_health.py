@@ -39,7 +39,7 @@ def health(copies=3, nodes=None, *, silent="", in_sync=True, standings=(), **cha
         (health(silent="c"), "no failover: the spare on c does not answer", ["postgres-standby spare"]),
         (health(2, silent="b"), "waiting, because the standby on b does not answer; start", ["postgres-down writes"]),
         (health(silent="b"), "the spare on c takes its place", ["postgres-down writes"]),
-        (health(silent="a"), "the standby on b takes over", ["postgres-down primary"]),
+        (health(silent="a", b={"problem": "cannot replicate"}), "b takes over", ["postgres-down primary"]),
         (health(silent="a", in_sync=False), "start a, or if it is lost", ["postgres-down primary"]),
         (health(2, silent="a"), "without loss by `freecloud nodes drain a`", ["postgres-down primary"]),
         (health(2, 3, silent="a"), "the standby on b takes over", ["postgres-down primary"]),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 
-class MovePlan(TypedDict):
+class PostgresMovePlan(TypedDict):
     """What a move of an app's database to PostgreSQL would do."""
 
     app: str  # App name, which is also the name of the new database
@@ -17,7 +17,7 @@ class MovePlan(TypedDict):
     warnings: list[str]  # What the move does not carry over
 
 
-class MoveResult(TypedDict):
+class PostgresMoveResult(TypedDict):
     """A finished move of an app's database to PostgreSQL."""
 
     app: str  # App name, which is also the name of the new database
@@ -29,14 +29,14 @@ class MoveResult(TypedDict):
     warnings: list[str]  # Things to know, one sentence each
 
 
-class MoveLine(TypedDict):
+class PostgresMoveLine(TypedDict):
     """One line of the progress of a database move."""
 
     text: str  # The current step
-    result: MoveResult | None  # Set in the last line
+    result: PostgresMoveResult | None  # Set in the last line
 
 
-class MoveCancelled(TypedDict):
+class PostgresMoveCancelled(TypedDict):
     """The answer to a request to cancel a database move."""
 
     app: str  # App name

@@ -729,6 +729,6 @@ def test_every_command_prints_what_its_page_says(
     run |= {name for name in PRINTED if name.startswith("service ")}  # test_systemd.py checks these in a VM
     run.add("proxy")  # it runs until it is interrupted; shared/test_ports.py checks it
     run |= {name for name in PRINTED if name.startswith("volumes ")}  # see OF_VOLUMES
-    run |= {name for name in PRINTED if name.startswith("db postgres")}  # see ASKED_ELSEWHERE
+    run |= {name for name in PRINTED if name.startswith(("db postgres", "db move"))}  # see ASKED_ELSEWHERE
     run.add("nodes add --ssh")  # test_nodes_add_ssh.py checks it against sshd
     assert set(PRINTED) - run == {"join", "recover", "demo"}, "the demo is played elsewhere"

@@ -11,7 +11,7 @@ from daemon.client import Client, segment
 from mesh.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
-    from daemon.documents.database_moves import MoveCancelled, MovePlan, MoveResult
+    from daemon.documents.database_moves import PostgresMoveCancelled, PostgresMovePlan, PostgresMoveResult
 
 PLAN_S = 150.0
 
@@ -27,10 +27,10 @@ def configure(place: Any) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    client, path = client_of(options), f"/v1/apps/{segment(options.app)}/database/move"
+    client, path = client_of(options), f"/v1/db/postgres/moves/{segment(options.app)}"
     if options.cancel:
         return _cancel(options, client.delete(path))
-    plan: MovePlan = client.call("GET", path, timeout=PLAN_S)
+    plan: PostgresMovePlan = client.call("GET", path, timeout=PLAN_S)
     if not plan["moved"]:
         _confirm(options, plan)
     result = _follow(client, path, options)
@@ -50,7 +50,7 @@ def run(options: argparse.Namespace) -> int:
     return 0
 
 
-def _confirm(options: argparse.Namespace, plan: MovePlan) -> None:
+def _confirm(options: argparse.Namespace, plan: PostgresMovePlan) -> None:
     from cli.providers import prompts
 
     app, running, tables = plan["app"], ", ".join(plan["running"]), output.count(plan["tables"], "table")
@@ -72,13 +72,13 @@ def _confirm(options: argparse.Namespace, plan: MovePlan) -> None:
         raise UsageError("cancelled", why="nothing was changed")
 
 
-def _follow(client: Client, path: str, options: argparse.Namespace) -> MoveResult:
+def _follow(client: Client, path: str, options: argparse.Namespace) -> PostgresMoveResult:
     progress = output.Progress()
     after = f"unless it was switched already, {options.app} keeps its old data and is started again"
     try:
         for line in client.lines("POST", path, body={"to": options.to, "empty": options.empty}):
             if line["result"] is not None:
-                result: MoveResult = line["result"]
+                result: PostgresMoveResult = line["result"]
                 return result
             progress.show(line["text"])
         raise UnreachableError("the node ended the move without a result")
@@ -93,7 +93,7 @@ def _follow(client: Client, path: str, options: argparse.Namespace) -> MoveResul
         progress.end()
 
 
-def _cancel(options: argparse.Namespace, answer: MoveCancelled) -> int:
+def _cancel(options: argparse.Namespace, answer: PostgresMoveCancelled) -> int:
     if options.json:
         output.result(answer)
     elif answer["cancelled"]:

@@ -1,4 +1,4 @@
-"""`/v1/apps/{name}/database/move`: moves an app to the managed PostgreSQL. The handlers import their code on use."""
+"""`/v1/db/postgres/moves/{name}`: moves an app to the managed PostgreSQL. The handlers import their code on use."""
 
 from __future__ import annotations
 
@@ -11,20 +11,25 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.cluster.leader_wait import change_deadline
-from daemon.documents.database_moves import MoveCancelled, MoveLine, MovePlan, MoveResult
+from daemon.documents.database_moves import (
+    PostgresMoveCancelled,
+    PostgresMoveLine,
+    PostgresMovePlan,
+    PostgresMoveResult,
+)
 from daemon.sql.replica_secrets import role_of
 from daemon.web.answers import LINES, Emit, Lines
 from daemon.web.validation import schema
 from mesh.errors import MissingError, UsageError
 
-PATH = "/v1/apps/{name}/database/move"
+PATH = "/v1/db/postgres/moves/{name}"
 MOVE = schema(("to",), to="string", empty="boolean")
 STEPS_QUEUED_MAX = 64
 REPEAT_S = 15.0
 """The last step is repeated at this interval, so that no proxy closes an idle stream."""
 
 
-async def plan(call: Call) -> MovePlan:
+async def plan(call: Call) -> PostgresMovePlan:
     from daemon.postgres.moves import apps_of, inspect
 
     services, name, state = call.services, call.path("name"), call.services.ledger.state
@@ -42,7 +47,7 @@ async def plan(call: Call) -> MovePlan:
     }
 
 
-async def move(call: Call) -> Lines[MoveLine]:
+async def move(call: Call) -> Lines[PostgresMoveLine]:
     from daemon.postgres.moves import apps_of
 
     services, name, wanted = call.services, call.path("name"), await json_of(call, MOVE)
@@ -53,10 +58,10 @@ async def move(call: Call) -> Lines[MoveLine]:
     return Lines(lambda emit: _move(services, name, bool(wanted.get("empty")), emit))
 
 
-async def _move(services: Services, name: str, is_empty: bool, emit: Emit[MoveLine]) -> None:
+async def _move(services: Services, name: str, is_empty: bool, emit: Emit[PostgresMoveLine]) -> None:
     from daemon.postgres.moves import Mover
 
-    result: MoveResult = {
+    result: PostgresMoveResult = {
         "app": name, "changed": False, "tables": 0, "rows": 0, "started": [], "old_schema": role_of(name),
         "warnings": [],
     }  # fmt: skip
@@ -87,7 +92,7 @@ async def _move(services: Services, name: str, is_empty: bool, emit: Emit[MoveLi
     await emit({"text": f"moved {name} to PostgreSQL", "result": result})
 
 
-async def cancel(call: Call) -> MoveCancelled:
+async def cancel(call: Call) -> PostgresMoveCancelled:
     from daemon.postgres.move_leases import propose
 
     services, name, state = call.services, call.path("name"), call.services.ledger.state
@@ -100,7 +105,9 @@ async def cancel(call: Call) -> MoveCancelled:
 
 
 OPERATIONS = (
-    Operation("GET", PATH, "admin", "Describe the move of an app's database to PostgreSQL", plan, MovePlan),
-    Operation("POST", PATH, "admin", "Move an app's database to PostgreSQL", move, MoveLine, MOVE, LINES, adds=True),
-    Operation("DELETE", PATH, "admin", "Cancel the move of an app's database", cancel, MoveCancelled),
+    Operation("GET", PATH, "admin", "Describe the move of an app's database to PostgreSQL", plan, PostgresMovePlan),
+    Operation(
+        "POST", PATH, "admin", "Move an app's database to PostgreSQL", move, PostgresMoveLine, MOVE, LINES, adds=True
+    ),
+    Operation("DELETE", PATH, "admin", "Cancel the move of an app's database", cancel, PostgresMoveCancelled),
 )

@@ -1,13 +1,16 @@
 """`db move` copies an app's tables to the managed server, and an interrupted move leaves the app on its old data."""
 
 import signal
+from contextlib import closing
 
 import psycopg
 import pytest
 
+from mesh.errors import RefusedError
 from tests.acceptance.postgres.test_databases import deploy, node, run, url_of  # noqa: F401 (fixtures)
 from tests.e2e.cluster import wait_until
-from tests.e2e.managed_postgres import connect
+from tests.e2e.managed_postgres import PATH, connect
+from tests.tools.schema_check import misfits_printed
 
 # ruff: noqa: F811
 
@@ -56,8 +59,7 @@ def warnings(node):
 def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     deploy("old-shop", "database: true\n")
     deploy("old-jobs", "database: old-shop\n")
-    deploy("old-idle", "database: old-shop\n")
-    run(node, "apps", "stop", "old-idle")
+    assert "db move old-shop" in node.client.get(f"{PATH}/eligibility", app="old-shop")["obstacle"]
     with session(node, "old-shop") as old, connect(node, "freecloud") as owner:
         owner.execute("CREATE EXTENSION IF NOT EXISTS citext")
         for script in (SCHEMA, ROWS, "INSERT INTO events SELECT n, 'e' FROM generate_series(1, 50) n"):
@@ -70,10 +72,11 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     assert all(text in asked for text in ("stop old-shop, old-jobs\n", "copy 3 tables", "public.rates", "--yes"))
     done = node.run("db", "move", "old-shop", "--to", "postgres", "--yes", "--json")
     assert done.status == 0, done.err
+    assert not misfits_printed("db move", done.out)
     assert (done.json["rows"], done.json["started"]) == (53, ["old-shop", "old-jobs"])
 
     wait_for_database(node, "old-jobs", "old-shop")
-    assert node.client.get("/v1/apps/old-idle")["stopped"]
+    assert node.client.get(f"{PATH}/eligibility", app="old-shop") == {"obstacle": None}
     with session(node, "old-shop") as new, connect(node, "freecloud") as owner:
         assert new.execute("SELECT p::text FROM people p ORDER BY id").fetchall() == people
         assert new.execute("SELECT count(*) FROM happy WHERE email = 'a@X.org'").fetchone() == (1,)
@@ -108,14 +111,15 @@ def test_a_killed_command_leaves_the_app_on_its_old_data(node, deploy):
         writer.execute("CREATE TABLE notes (n int); INSERT INTO notes VALUES (1)")
         with begin_blocked_move(node, "halted", writer) as command:
             assert "is being moved" in deploy("halted", "database: true\nenv: {A: b}\n", status=4)
-            with pytest.raises(Exception, match="is being moved"):
+            with pytest.raises(RefusedError, match="is being moved"):
                 node.client.delete("/v1/apps/halted")
             command.kill()
         wait_until("the move has failed", lambda: "failed (it was interrupted)" in warnings(node))
         writer.execute("COMMIT")
-    assert database_of(node, "halted") == "freecloud"
+    with session(node, "halted") as again:
+        assert again.execute("SELECT current_database(), count(*) FROM notes").fetchone() == ("freecloud", 2)
 
-    assert "2 rows in 1 table" in run(node, "db", "move", "halted", "--to", "postgres", "--yes")
+    assert not misfits_printed("db move --cancel", run(node, "db", "move", "halted", "--cancel", "--json"))
     assert "halted: the move" not in warnings(node)
 
 
@@ -123,7 +127,7 @@ def test_a_killed_command_leaves_the_app_on_its_old_data(node, deploy):
 def test_the_leader_starts_the_app_when_the_moving_node_freezes(mesh, node, deploy):
     other = next(each for each in mesh.nodes if each is not node)
     deploy("frozen", "database: true\n")
-    with psycopg.connect(url_of(node, "frozen"), autocommit=True) as writer:
+    with closing(session(node, "frozen")) as writer:
         writer.execute("CREATE TABLE notes (n int)")
         with begin_blocked_move(node, "frozen", writer) as command:
             node.signal_daemon(signal.SIGSTOP)
@@ -163,3 +167,31 @@ def test_another_writer_fails_the_move_and_the_next_attempt_replaces_the_copy(no
     with connect(node, "busy") as leftover:
         assert leftover.execute("SELECT count(*) >= 20000 FROM notes").fetchone() == (True,)
     assert f"{count} rows" in run(node, "db", "move", "busy", "--to", "postgres", "--yes")
+
+
+@pytest.mark.soak
+def test_a_cancelled_move_ends_and_a_switchover_during_the_next_loses_nothing(node, deploy):
+    deploy("shaken", "database: true\n")
+    with closing(session(node, "shaken")) as writer:
+        writer.execute("CREATE TABLE notes (n int); INSERT INTO notes VALUES (1)")
+        with begin_blocked_move(node, "shaken", writer) as command:
+            assert "cancelled the move" in run(node, "db", "move", "shaken", "--cancel")
+            assert "keeps its data in the built-in engine" in command.stderr.read()
+        writer.execute("COMMIT")
+        with begin_blocked_move(node, "shaken", writer) as command:
+            run(node, "db", "postgres", "switchover")
+            writer.execute("COMMIT")
+            assert "keeps its data in the built-in engine" in command.stderr.read()
+    assert database_of(node, "shaken") == "freecloud"
+    assert "3 rows in 1 table" in run(node, "db", "move", "shaken", "--to", "postgres", "--yes")
+
+
+@pytest.mark.soak
+def test_a_failed_deploy_names_the_way_past_an_sql_error(node, deploy):
+    def release(statement):
+        return f"release_command: psql -v VERBOSITY=terse -c '{statement}' $DATABASE_URL\n"
+
+    said = deploy("needy", "database: true\n" + release("LISTEN jobs"), status=1)
+    assert "`freecloud db move needy --to postgres`" in said
+    run(node, "db", "move", "needy", "--to", "postgres", "--yes")
+    assert "extensions: [vector]" in deploy("needy", "database: true\n" + release("CREATE EXTENSION vector"), status=1)

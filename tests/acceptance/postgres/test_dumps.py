@@ -1,13 +1,20 @@
 """`db backup`, `db restore` and whole-mesh backups of the databases of the managed server."""
 
 import json
+import subprocess
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
+from psycopg.conninfo import make_conninfo
 
 from bench.meshes import scratch
+from daemon.config.home import Home
 from daemon.postgres.node import DUMPS_MAX
+from daemon.postgres.programs import ENVIRONMENT
+from daemon.sql.sql_access import socket_url
 from mesh.errors import FreecloudError, UpgradeNeeded
+from scheduler.agent.runner import folders_under
 from tests.e2e.cluster import cluster, wait_until
 from tests.e2e.managed_postgres import PATH, connect, postgres_cluster, wait_for_copies
 from tests.tools import postgres_homes
@@ -167,6 +174,29 @@ def test_a_custom_dump_that_is_cut_off_is_refused(node, tmp_path):
     done = node.run("db", "restore", str(path), "--database", create(node, "cut"))
     assert done.status == 1 and "cannot read the dump" in done.err, done.err
     assert values(node, "cut", "SELECT to_regclass('log')") == [None]
+
+
+@pytest.mark.soak
+def test_stock_tools_load_the_dumps_and_make_one_that_is_loaded(node, tmp_path):
+    def stock(program, database, *arguments):
+        path = next(folders_under(node.home).packages.glob(f"{ENVIRONMENT}*/bin/{program}"))
+        address = make_conninfo(socket_url(Home(node.home)), dbname=database)
+        done = subprocess.run([path, "--dbname", address, *arguments], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+
+    plain, custom, made = (str(tmp_path / name) for name in ("plain", "custom", "made"))
+    for name in ("stock", "by-psql", "by-pg-restore"):
+        run(node, "db", "postgres", "create", name, "--extension", "vector")
+    with connect(node, "stock") as session:
+        session.execute("CREATE SCHEMA app_stock; CREATE TABLE t AS SELECT '[1]'::vector AS v")
+    run(node, "db", "backup", plain, "--database", "stock")
+    Path(custom).write_bytes(b"".join(node.client.content("GET", f"{PATH}/databases/stock/dump")))
+    stock("psql", "by-psql", "--set=ON_ERROR_STOP=1", "--file", plain)
+    stock("pg_restore", "by-pg-restore", "--no-owner", "--no-privileges", custom)
+    stock("pg_dump", "stock", "--clean", "--if-exists", "--inserts", "--file", made)
+    run(node, "db", "restore", made, "--database", create(node, "by-pg-dump"))
+    for database, table in (("by-psql", "t"), ("by-pg-restore", "app_stock.t"), ("by-pg-dump", "t")):
+        assert values(node, database, f"TABLE {table}") == ["[1]"]
 
 
 @pytest.mark.soak

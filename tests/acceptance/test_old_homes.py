@@ -224,7 +224,7 @@ def check_providers(node: Daemon, keeper: str = "") -> None:
 
 def check_shard_records(connection: apsw.Connection, secrets: SealedSecrets) -> None:
     assert buffer_size(connection)[0] == 3, "the changes of homes.BUFFERED"
-    (instance,) = read_instances(connection)
+    (instance,) = [each for each in read_instances(connection) if each.role != "managed"]
     assert (instance.name, instance.role, instance.database) == (homes.INSTANCE, "database", "postgres")
     address = parse_url(secrets.plain(instance.secret).decode(), "")
     assert (address.port, address.password) == (instance.port, PASSWORD)

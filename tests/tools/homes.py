@@ -103,9 +103,11 @@ BUCKETS = ("zebra", "gone", "avocet")
 CHANGES = {
     "consensus/**/group_effects.py": ("snapshot_entries: int = 10_000", "snapshot_entries: int = 12"),
     "storage/**/rekey.py": ("REST = 1.0", "REST = 1e9"),
+    "daemon/postgres/archiver.py": ("return server.primary.id == self._id, server.generation", "return None"),
+    "daemon/postgres/node.py": ("FIRST_BACKUP_S = 60.0", "FIRST_BACKUP_S = 0.0"),
 }
 """All that is changed of that program: a snapshot after ten thousand entries would come with a log of megabytes, and
-so few files would be sealed anew before anybody could stop it."""
+so few files would be sealed anew before anybody could stop it. A base backup of PostgreSQL would add 6 MB."""
 
 ROWS = 'id,name,price,seen,notes\n1,Ada,1.50,2026-01-02,"{""a"": 1}"\n2,,,,\n'
 STATEMENTS = (

@@ -50,6 +50,10 @@ CREATE_SLOT = """
 SELECT pg_create_physical_replication_slot($1::name, true)
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1::name)
 """
+DROP_LOST_SLOT = """
+SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+WHERE slot_name = $1::name AND invalidation_reason IS NOT NULL AND NOT active
+"""
 DROP_SLOTS = """
 SELECT active, CASE WHEN NOT active THEN pg_drop_replication_slot(slot_name) END
 FROM pg_replication_slots WHERE slot_name <> $1::name AND slot_name LIKE 'member\\_%'
@@ -144,6 +148,7 @@ class RunningMember:
         if epoch != self._epoch or downstream is None or self._probed.state is not State.RUNNING:
             raise UnavailableError("its PostgreSQL is not ready")
         async with self.session() as session:
+            await session.rows(DROP_LOST_SLOT, wire_name(downstream))  # or a copy would fail on it for ever
             await session.rows(CREATE_SLOT, wire_name(downstream))
         return self.postmaster.port
 

@@ -39,6 +39,8 @@ FILES_PER_SCAN = 16
 QUIET_MS = 10_000
 """A failure is reported once it has lasted this long, because every election causes a short one."""
 
+CANNOT_ARCHIVE = "cannot archive WAL"
+
 POSITION = "SELECT pg_walfile_name(pg_current_wal_flush_lsn())"
 DATA_BYTES = "SELECT sum(pg_database_size(oid)) FROM pg_database"
 
@@ -162,9 +164,12 @@ class Archiver:
         while not self._is_promoted():  # noqa: ASYNC110 - the probes have no signal
             await trio.sleep(BUSY_SCAN_EVERY_S)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_up, generation)
+            # Each attempt at a base backup ends two segments, so failed ones must be rare.
+            nursery.start_soon(self._repeat, "cannot take a base backup", partial(self._back_up, generation), 3600.0)
+            # This does not wait for a base backup, because a full disk prevents that until something is deleted.
+            nursery.start_soon(self._repeat, "cannot delete expired backups", partial(self._prune, generation), 60.0)
             while True:
-                await self._attempt("cannot archive WAL", archive_waiting, Backoff(SCAN_EVERY_S, 10.0))
+                await self._attempt(CANNOT_ARCHIVE, archive_waiting, Backoff(SCAN_EVERY_S, 10.0))
                 self._drained.beat()
                 await trio.sleep(BUSY_SCAN_EVERY_S if self._is_backing_up or not self._base_ms else SCAN_EVERY_S)
 
@@ -187,6 +192,7 @@ class Archiver:
             for name in names:
                 if SEGMENT.fullmatch(name) and not history.is_abandoned(name):
                     await self._upload(generation, name)
+                    self._problems.pop(CANNOT_ARCHIVE, None)
                 await self._release(name)
 
     async def _upload(self, generation: int, name: str) -> None:
@@ -207,11 +213,9 @@ class Archiver:
             raise UnavailableError("this member is no longer the primary")
         return self._context.require_server()
 
-    async def _keep_up(self, generation: int) -> None:
+    async def _repeat(self, what: str, work: Callable[[], Awaitable[None]], retry_s_max: float) -> None:
         while True:
-            # Each attempt at a base backup ends two segments, so failed ones must be rare.
-            await self._attempt("cannot take a base backup", partial(self._back_up, generation), Backoff(2.0, 3600.0))
-            await self._attempt("cannot delete expired backups", partial(self._prune, generation), Backoff(2.0, 60.0))
+            await self._attempt(what, work, Backoff(2.0, retry_s_max))
             await trio.sleep(UPKEEP_EVERY_S)
 
     async def _back_up(self, generation: int) -> None:

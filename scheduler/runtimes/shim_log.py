@@ -63,11 +63,6 @@ class RotatedLog:
         if self.dropped_bytes:
             self.note(f"{self.dropped_bytes} bytes of output could not be written")
 
-    def close(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
-
     def _record(self, stamp: bytes, stream: str, line: bytes) -> bytes:
         limit, pieces = self.line_bytes_max, []
         while len(line) > limit:
@@ -84,6 +79,11 @@ class RotatedLog:
             self._size = os.fstat(self._fd).st_size
         except OSError:
             self._fd, self._size = -1, 0
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
 
     def _write(self, records: bytes) -> None:
         if self._size and self._size + len(records) > self.file_bytes_max:

@@ -33,7 +33,9 @@ def data_of(node):
 
 
 def waiting(node):
-    return sorted(path.stem for path in data_of(node).glob("pg_wal/archive_status/*.ready"))
+    return sorted(
+        path.stem for path in data_of(node).glob("pg_wal/archive_status/*.ready") if "backup" not in path.name
+    )
 
 
 def block_archiving(node):
@@ -61,7 +63,7 @@ def notes(node, database="first"):
 
 def notes_at(node, at, name):
     done = restore(node, "first", at, name)
-    assert done.status == 0, done.out + done.err
+    assert done.status == 0, done.err
     return notes(node, name)
 
 
@@ -80,8 +82,10 @@ def test_a_failover_leaves_no_gap_even_on_a_copy_made_after_archiving_stopped(fo
         _, standby, spare = wait_for_copies(mesh, 3)
         replicated = add_note(old, "replicated", fills_segment=True)
         last_words = add_note(old, "in the open segment")
-        wait_until("the spare keeps the backlog", lambda: waiting(spare) == waiting(old)[1:])
-        assert len(waiting(spare)) >= 4
+        backlog = waiting(old)[1:]
+        wait_until("the spare has caught up", lambda: backlog[-1] in waiting(spare))
+        assert waiting(spare)[: len(backlog)] == backlog
+        assert len(backlog) >= 4
 
         old.destroy()
         assert wait_until("a failover", lambda: standby.client.get(PATH)["members"][0]["node"] != old.name, COPIES_S)
@@ -126,7 +130,7 @@ def test_the_server_returns_from_the_archive_alone(folder):
         assert notes_at(node, add_note(node, "recovered"), "after") == ["early", "archived", "recovered"]
         assert notes_at(node, early, "before") == ["early"]
         assert notes_at(node, window(node)[0]["end"], "at_the_end")[0] == "early"
-        assert " and from " in restore(node, "first", lost, "in_the_gap").out
+        assert " and from " in restore(node, "first", lost, "in_the_gap").err
 
 
 def test_a_copy_that_goes_back_in_time_begins_a_new_archive(folder):
@@ -163,7 +167,7 @@ def test_a_database_can_be_restored_from_its_creation_to_its_drop(folder):
         assert notes_at(node, last, "revived") == ["last"]
         assert restore(node, "first", created, "empty").status == 0
         for database, at in (("younger", created), ("first", "now")):
-            assert "did not exist at" in restore(node, database, at, "never").out
+            assert "did not exist at" in restore(node, database, at, "never").err
         assert (names(node), leftovers(node)) == (["empty", "revived", "younger"], [])
 
 

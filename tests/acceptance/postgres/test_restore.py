@@ -2,6 +2,7 @@
 
 from daemon.config.home import Home
 from tests.e2e.managed_postgres import connect
+from tests.tools.schema_check import misfits_printed
 
 SCHEMA = """
 CREATE TABLE orders (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, likeness vector(2));
@@ -36,6 +37,7 @@ def test_a_dropped_table_comes_back(mesh):
 
     done = restore(two, "past", at, "past_copy")
     assert done.status == 0, done.err
+    assert not misfits_printed("db postgres restore", done.out)
     assert (done.json["database"], done.json["name"], done.json["done"]) == ("past", "past_copy", True)
     assert "--database past_copy" in done.json["notices"][-1]
     with connect(two, "past_copy") as session:
@@ -57,5 +59,5 @@ def test_a_restore_that_cannot_work_creates_nothing(mesh):
     ):
         done = restore(node, "first", at, name)
         assert done.status != 0
-        assert message in done.out + done.err
+        assert message in done.err
     assert "unborn" not in names(node)

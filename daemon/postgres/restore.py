@@ -15,6 +15,7 @@ import trio
 
 from consensus.ledger.ledger_postgres import NAME
 from daemon.base.clock import when
+from daemon.base.moments import format_moment, parse_moment, resolve
 from daemon.postgres.archive_replay import Scratch, Show, TargetNotReached, check_space
 from daemon.postgres.archive_store import ArchiveStore
 from daemon.postgres.context import STATUS_HINT, PostgresContext
@@ -29,7 +30,6 @@ from mesh.errors import ConflictError, DeadlineError, FreecloudError, MissingErr
 from scheduler.postgres import archive
 from scheduler.postgres.archive import Replay
 from scheduler.postgres.extensions import SAFE_EXTENSIONS
-from scheduler.postgres.moments import format_moment, parse_moment, resolve
 from scheduler.volumes.tools.workers import disk_errors
 
 QUERY_S, ARCHIVE_S, DROP_S = 60.0, 300.0, 10.0

@@ -28,7 +28,7 @@ def restore(options: argparse.Namespace) -> int:
 
 def with_zone(text: str) -> str:
     """Add this machine's offset from UTC to a timestamp that has none. The node resolves an age by its own clock."""
-    from scheduler.postgres.moments import parse_moment
+    from daemon.base.moments import parse_moment
 
     moment = parse_moment(text)
     if not isinstance(moment, datetime) or moment.tzinfo is not None:

@@ -18,8 +18,8 @@ LINE_EVERY_S, REPEAT_S = 0.5, 10.0
 
 async def restore(call: Call) -> Lines[PostgresRestore]:
     wanted, node = await json_of(call, RESTORE), await call.services.postgres.current()
+    from daemon.base.moments import format_moment
     from daemon.postgres.restore import prepare_restore, run_restore
-    from scheduler.postgres.moments import format_moment
     from scheduler.volumes.tools.workers import background
 
     source, name, instances = wanted["database"], wanted["name"], call.services.instances

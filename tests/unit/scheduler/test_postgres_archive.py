@@ -6,10 +6,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from cli.db.postgres.restore import with_zone
+from daemon.base.moments import format_moment, parse_moment, resolve
 from mesh.errors import DamagedError, UsageError
 from scheduler.postgres import archive
 from scheduler.postgres.archive import HOUR_MS, Base, Generation, History, Span, segment_name
-from scheduler.postgres.moments import format_moment, parse_moment, resolve
 
 DAY_MS = 24 * HOUR_MS
 

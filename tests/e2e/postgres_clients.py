@@ -107,11 +107,11 @@ class Session:
             insert = f"DO $$ BEGIN {insert}; COMMIT; END $$"
         self.send(insert)
 
-    def interrupt(self, interruption: str, sibling: Session) -> None:
+    def interrupt(self, interruption: str, sibling: Session, timeout_s: float = 0.5) -> None:
         """Interrupt the running statement. The sibling may be left waiting for an answer."""
         if interruption == "cancel request":
             with suppress(psycopg.errors.CancellationTimeout):  # the request may still arrive
-                self.connection.cancel_safe(timeout=0.5)
+                self.connection.cancel_safe(timeout=timeout_s)
         elif interruption == "leave":
             self.close()
         elif interruption.startswith("pg_"):

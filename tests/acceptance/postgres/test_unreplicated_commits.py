@@ -95,7 +95,7 @@ def test_an_interrupted_commit_is_hidden_until_the_standby_has_it(chain, table, 
     with frozen(*chain[1:]):
         begin_commit(primary, own, insert, interruption)
         retry.send(insert)
-        own.interrupt(interruption, sibling)
+        own.interrupt(interruption, sibling, ANSWER_S)
         wait_until("the commit stops waiting", lambda: not waiting_backends(primary))
         reader.send(f"SELECT id FROM {table}")
         neighbour.send("SELECT 1")

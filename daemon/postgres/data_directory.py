@@ -57,9 +57,21 @@ class DataDirectory:
         verifier = await trio.to_thread.run_sync(make_verifier, password, secrets.token_bytes(SALT_BYTES))
         await trio.to_thread.run_sync(self.write, "verifier", str(verifier))
         arguments = ("initdb", f"--pgdata={self.new}", f"--pwfile={self.conf / 'verifier'}", *INITDB)
-        await self._programs.run(Command(prefix, arguments, self.work, readable=(self.conf,)))
+        async with self._programs.nss_wrapper() as wrapper:
+            environment = {} if wrapper is None else await trio.to_thread.run_sync(self._name_user, wrapper)
+            readable = (self.conf,) if wrapper is None else (self.conf, wrapper)
+            await self._programs.run(Command(prefix, arguments, self.work, environment, readable))
         await trio.to_thread.run_sync((self.conf / "verifier").unlink)
         await trio.to_thread.run_sync(self.publish)
+
+    def _name_user(self, wrapper: Path) -> dict[str, str]:
+        """Write a user database, and return the variables that make a program use it. Blocks."""
+        uid = self._programs.owner or os.geteuid()
+        self.write("passwd", f"{SUPERUSER}:x:{uid}:{uid}::/:/bin/sh\n")
+        self.write("group", f"{SUPERUSER}:x:{uid}:\n")
+        files = {f"NSS_WRAPPER_{name.upper()}": str(self.conf / name) for name in ("passwd", "group")}
+        # LD_PRELOAD cannot hold a path with a space.
+        return {"LD_PRELOAD": "libnss_wrapper.so", "LD_LIBRARY_PATH": str(wrapper / "lib"), **files}
 
     async def copy(self, prefix: Path, password: str, port: int, member: Member) -> None:
         """Make a standby from the member that this loopback port leads to."""

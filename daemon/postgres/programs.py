@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
@@ -33,7 +34,7 @@ from scheduler.builds.toolchain import PROGRAM, SCRATCH, is_installed
 from scheduler.manifest.manifest import Packages, Stop
 from scheduler.ports import free_port
 from scheduler.runtimes.capacity import node_capacity
-from scheduler.runtimes.procfs import boottime
+from scheduler.runtimes.procfs import boottime, read_file
 from scheduler.runtimes.refusing import RefusingRuntime
 from scheduler.runtimes.runtime import RENEW_EVERY_S, RENEWAL_LIMIT_S, Launch, ResourceLimits, Run, Stdio
 from scheduler.runtimes.streams import CommandStreams
@@ -166,6 +167,26 @@ class Programs:
                     version = dict(file.parts[:2] for file in files)["postgresql"]
                     self._report("postgres.installed", f"installed PostgreSQL {version} from conda-forge")
         return prefix
+
+    @asynccontextmanager
+    async def nss_wrapper(self) -> AsyncIterator[Path | None]:
+        """Provide an installation of nss_wrapper if the programs' user has no entry in their /etc/passwd.
+
+        initdb looks its user up, and the sandbox can add an entry only in a mount namespace.
+        """
+        entries = await trio.to_thread.run_sync(read_file, "/etc/passwd")
+        if self._sandbox.has_own_hosts or re.search(rb"(?m)^[^:]*:[^:]*:%d:" % (self.owner or os.geteuid()), entries):
+            yield None
+            return
+        lock = await self._channel.resolve("nss_wrapper", Packages(listed=(("nss_wrapper", "*"),)), own_platform(), ())
+        prefix = self._prefix(lock.files)
+        self._prefixes.append(prefix)
+        try:
+            with disk_errors("cannot install nss_wrapper"):
+                await install_environment(self._channel, lock, prefix, lambda text: None)
+            yield prefix
+        finally:
+            self._prefixes.remove(prefix)
 
     async def delete_unused(self, files: tuple[LockedFile, ...]) -> None:
         """Delete the installations other than that of these packages, unless a program still runs from one."""

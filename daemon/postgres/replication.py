@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from math import inf
 
 import trio
@@ -17,14 +17,14 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.context import PostgresContext
 from daemon.postgres.service import REPLICATION_TUNNEL
 from daemon.postgres.sessions import connect_port
+from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass
 from mesh.errors import FreecloudError, UnavailableError
-from mesh.http.streams import SocketByteStream
+from mesh.http.reactor import Reactor, ReactorStream, reacting
 from mesh.loop.accepting import accept_all
 from mesh.names import NodeId
 from mesh.rpc.tunnel import Tunnel
 from scheduler.postgres.model import MESSAGES, duty_of
-from scheduler.services.streams import splice
 
 CONNECTIONS_MAX = 8
 OPEN_S, TRY_S, TRY_AGAIN_S = 8.0, 3.0, 0.1
@@ -46,6 +46,7 @@ class Replication:
         self._context, self._id = context, member_id
         self._open: dict[trio.CancelScope, int] = {}  # each with its epoch
         self._closed = trio.Event()
+        self._reactor: Reactor | None = None
         self.port = 0
         self.problem = ""
         """Why the last tunnel to the member before this one could not be opened."""
@@ -55,20 +56,25 @@ class Replication:
 
         def admit(_: trio.SocketListener, stream: trio.SocketStream) -> None:
             if len(self._open) < CONNECTIONS_MAX:
-                nursery.start_soon(self._carry, SocketByteStream.over(stream))
+                nursery.start_soon(self._carry, stream)
             else:
                 stream.socket.close()
 
         wait = self._context.core.pulse.reader()
         with trio.socket.from_stdlib_socket(socket.create_server(("127.0.0.1", 0))) as listening:
             self.port = listening.getsockname()[1]
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(accept_all, [trio.SocketListener(listening)], admit)
-                task_status.started()
-                while True:
-                    await wait(inf)
-                    if (server := self._context.server) is not None:
-                        await self.close_before(server.epoch)
+            try:
+                async with reacting() as self._reactor, trio.open_nursery() as nursery:
+                    nursery.start_soon(accept_all, [trio.SocketListener(listening)], admit)
+                    task_status.started()
+                    while True:
+                        await wait(inf)
+                        if (server := self._context.server) is not None:
+                            await self.close_before(server.epoch)
+            finally:
+                self._reactor = None
+                for scope in self._open:
+                    scope.cancel()
 
     async def close_before(self, epoch: int) -> None:
         """Close the connections of earlier epochs, and return when no more bytes can pass through them."""
@@ -89,25 +95,34 @@ class Replication:
         if downstream is None or (downstream.id, downstream.node) != (wanted.member, node):
             raise UnavailableError("the members do not agree on the chain yet")
         with self._in_epoch(wanted.epoch):
-            stream = SocketByteStream.over(await connect_port(await admit(wanted.epoch)))
-            try:
-                await splice(tunnel, stream)
-            finally:
-                await stream.aclose()
+            async with await connect_port(await admit(wanted.epoch)) as connection:
+                with closing(self._watch(connection)) as stream:
+                    await carry_server(tunnel, stream)
 
-    async def _carry(self, stream: SocketByteStream) -> None:
+    def _watch(self, connection: trio.SocketStream) -> ReactorStream:
+        if self._reactor is None:
+            raise UnavailableError("its PostgreSQL is stopping")
+        try:
+            return self._reactor.adopt(connection)
+        except OSError as error:
+            raise UnavailableError(f"cannot watch another connection: {error.strerror}") from error
+
+    async def _carry(self, connection: trio.SocketStream) -> None:
         server = self._context.server
         duty = None if server is None else duty_of(server, self._id)
-        try:
-            if duty is not None and duty.upstream is not None:
-                with self._in_epoch(duty.epoch):
-                    if (tunnel := await self._open_tunnel(duty.upstream.node, duty.epoch)) is not None:
-                        try:
-                            await splice(stream, tunnel)
-                        finally:
-                            await tunnel.aclose()
-        finally:
-            await stream.aclose()
+        async with connection:
+            if duty is None or duty.upstream is None:
+                return
+            with self._in_epoch(duty.epoch):
+                if (tunnel := await self._open_tunnel(duty.upstream.node, duty.epoch)) is None:
+                    return
+                try:
+                    with closing(self._watch(connection)) as stream:
+                        await carry_client(stream, tunnel)
+                except UnavailableError as error:
+                    self.problem = f"cannot replicate: {error.what}"
+                finally:
+                    await tunnel.aclose()
 
     async def _open_tunnel(self, node: NodeId, epoch: int) -> Tunnel | None:
         """Keep trying for a while, so that PostgreSQL does not log each attempt."""

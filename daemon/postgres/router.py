@@ -11,6 +11,7 @@ from array import array
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager, suppress
+from functools import partial
 from math import inf
 
 import trio
@@ -20,8 +21,8 @@ from daemon.base.clock import deadline_in
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.running_member import RunningMember
 from daemon.postgres.service import SESSION_TUNNEL
-from daemon.postgres.session_tunnels import carry_client, carry_server
 from daemon.postgres.sessions import Session, connect_port, superuser_session
+from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.dataclass import dataclass
 from mesh.errors import ExhaustedError, FreecloudError, UnavailableError
 from mesh.http.reactor import Reactor, ReactorStream, reacting
@@ -113,7 +114,9 @@ class Router:
         async with await connect_port(running.postmaster.port) as connection:
             stream = self._watch(socket.socket(fileno=connection.socket.detach()))
             with closing(stream), self._while_primary(primary):
-                await carry_server(tunnel, stream, running.postmaster.watch, wanted.database, running.barriers.wait)
+                watch = running.postmaster.watch
+                catch_up = partial(watch.catch_up, running.barriers.wait)
+                await carry_server(tunnel, stream, partial(watch.is_clear, wanted.database), catch_up)
 
     def _watch(self, connection: socket.socket) -> ReactorStream:
         """Hand a socket to the reactor, or close it and raise UnavailableError."""

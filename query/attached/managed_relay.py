@@ -32,8 +32,8 @@ AGAIN_S = 0.1
 REPLY_S = 0.5
 """The daemon's wait ends this much earlier than the client's, so that the client gets its reason."""
 
-PASSING = ("08006", "57P01", "57P02", "57P03")
-"""The errors of a server that stops or starts."""
+PASSING = ("08006", "57P01", "57P02", "57P03", WRONG_PASSWORD)
+"""The errors of a server that stops or starts. The primary's node soon restores a password that a role has changed."""
 
 POLICY = LoginPolicy(iterations_max=ITERATIONS)
 """The password is hashed in the event loop, and a role can change its own verifier to one that takes longer."""
@@ -67,7 +67,7 @@ class ManagedRelay(Relay):
                     failure, limit_s = unavailable("The primary does not answer."), 2 * limit_s
                 except SqlError as error:
                     if error.sqlstate not in PASSING:
-                        raise _refusal(error) from None
+                        raise FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint) from None
                     failure = error if self._route is None else unavailable(f"The last login failed: {error.what}.")
                 self._release()
                 await trio.sleep(AGAIN_S)
@@ -126,9 +126,3 @@ async def _authenticate(route: Route, address: Address, settings: dict[str, str]
                 await route.gate.wait()
             protocol.receive(chunk)
     return Login(route.socket, protocol, notices, route.gate)
-
-
-def _refusal(error: SqlError) -> FatalError:
-    if error.sqlstate == WRONG_PASSWORD:  # the client must not mistake this for a refusal of its own password
-        return FatalError("08001", "this node cannot log in to the PostgreSQL server", detail=error.what)
-    return FatalError(error.sqlstate, error.what, detail=error.detail, hint=error.hint)

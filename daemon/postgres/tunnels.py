@@ -1,4 +1,6 @@
-"""Copies a session's bytes between a socket and a tunnel, on the client's node and on the primary's.
+"""Copies a connection's bytes between a socket and a tunnel, on the client's node and on the server's.
+
+The client is the SQL process, or a standby that receives WAL.
 
 Small messages are copied in the callbacks of the reactor and of the link. A task wakes when it is necessary to wait.
 
@@ -19,7 +21,6 @@ from mesh.errors import FreecloudError
 from mesh.http.reactor import ReactorStream
 from mesh.http.streams import BROKEN, PIECE_BYTES
 from mesh.rpc.tunnel import RemoteTunnel, Tunnel
-from query.attached.commit_watch import CommitWatch
 from scheduler.services.streams import abort
 
 GONE_S = 15.0
@@ -30,7 +31,7 @@ It is longer than `query.attached.forwarding.GONE_S`, after which that process c
 
 
 async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
-    """Join a socket of the SQL process to a tunnel, until the server has finished or the client has left."""
+    """Join a client's socket to a tunnel, until the server has finished or the client has left."""
 
     def watch_client() -> None:
         if client.ending:
@@ -59,9 +60,16 @@ async def carry_client(client: ReactorStream, tunnel: Tunnel) -> None:
 
 
 async def carry_server(
-    tunnel: Tunnel, server: ReactorStream, watch: CommitWatch, database: str, barrier: Callable[[], Awaitable[None]]
+    tunnel: Tunnel,
+    server: ReactorStream,
+    is_clear: Callable[[], bool] = lambda: True,
+    catch_up: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
 ) -> None:
-    """Join a tunnel to the local primary until that closes the connection. Answers wait until `watch` clears them."""
+    """Join a tunnel to the local server until that closes the connection.
+
+    Args:
+        is_clear, catch_up: Those of a `CommitWatch`, if answers must wait for the standby.
+    """
 
     async def carry_requests() -> None:
         try:
@@ -75,9 +83,9 @@ async def carry_server(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(carry_requests)
         try:
-            while piece := await _pass_to_tunnel(server, tunnel, partial(watch.is_clear, database)):
-                if not watch.is_clear(database):
-                    await watch.catch_up(barrier)
+            while piece := await _pass_to_tunnel(server, tunnel, is_clear):
+                if not is_clear():
+                    await catch_up()
                 await tunnel.send_all(piece)
         except (*BROKEN, FreecloudError):
             pass  # the caller closes the tunnel, and the client's node reports the lost connection

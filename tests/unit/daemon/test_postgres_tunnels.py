@@ -3,11 +3,12 @@
 import os
 import socket
 from contextlib import asynccontextmanager, closing
+from functools import partial
 
 import pytest
 import trio
 
-from daemon.postgres.session_tunnels import carry_client, carry_server
+from daemon.postgres.tunnels import carry_client, carry_server
 from mesh.http.reactor import ReactorStream, reacting
 from mesh.loop.linux_calls import memory_file
 from mesh.names import Role
@@ -47,7 +48,8 @@ async def joined(folder):
 
     async def serve(caller, header, tunnel):
         with closing(ReactorStream(session.far, reactor)) as stream:
-            await carry_server(tunnel, stream, session.watch, "shop", session.barrier.wait)
+            catch_up = partial(session.watch.catch_up, session.barrier.wait)
+            await carry_server(tunnel, stream, partial(session.watch.is_clear, "shop"), catch_up)
 
     async def carry(tunnel):
         with closing(ReactorStream(session.near, reactor)) as stream:
@@ -81,7 +83,7 @@ async def test_the_answers_of_a_dead_postmaster_are_dropped(tmp_path):
 
 
 async def test_a_client_that_leaves_while_held_frees_both_nodes(tmp_path, monkeypatch):
-    monkeypatch.setattr("daemon.postgres.session_tunnels.GONE_S", 0.5)
+    monkeypatch.setattr("daemon.postgres.tunnels.GONE_S", 0.5)
     async with joined(tmp_path) as session:
         await session.hold()
         await session.client.aclose()

@@ -82,16 +82,7 @@ def detect(
         project.need(path for path in MARKERS if path not in INDEX_FILES)
         draft = _draft_by_rules(project, request, rules, newest_rules)
     except TextsNeeded as needed:
-        return {
-            "manifest": None,
-            "name": "",
-            "main_app": None,
-            "processes": [],
-            "summary": "",
-            "choices": [],
-            "warnings": [],
-            "wanted": needed.paths,
-        }
+        return _wanting(needed.paths)
     if arguments is None:
         apply_stored(draft, request.stored)
     return {
@@ -103,6 +94,19 @@ def detect(
         "choices": [{"key": key, "value": shown(value), "reason": why} for key, (value, why) in ordered(draft.choices)],
         "warnings": draft.warnings,
         "wanted": [],
+    }
+
+
+def _wanting(paths: list[str]) -> Detection:
+    return {
+        "manifest": None,
+        "name": "",
+        "main_app": None,
+        "processes": [],
+        "summary": "",
+        "choices": [],
+        "warnings": [],
+        "wanted": paths,
     }
 
 

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 
 class PostgresMovePlan(TypedDict):
-    """What a move of an app's database to PostgreSQL would do."""
+    """The plan for moving an app's database to PostgreSQL."""
 
     app: str  # App name, which is also the name of the new database
     moved: bool  # Whether the app uses PostgreSQL already; the other fields are then empty

@@ -57,7 +57,7 @@ def _confirm(options: argparse.Namespace, plan: PostgresMovePlan) -> None:
     steps = [f"create {'a PostgreSQL server and ' * plan['creates_server']}the database {app}"]
     steps += [f"stop {running}"] * bool(running)
     steps += [f"leave {tables} behind" if options.empty else f"copy {tables} and compare the data"]
-    steps += [f"switch {', '.join(plan['apps'])} to PostgreSQL for good"]
+    steps += [f"permanently switch {', '.join(plan['apps'])} to PostgreSQL"]
     steps += [f"start {running} again"] * bool(running)
     output.note("This will:")
     for number, step in enumerate(steps, 1):

@@ -8,13 +8,13 @@ from typing import TypedDict
 class PostgresDump(TypedDict):
     """A dump of a managed PostgreSQL database. The response is the dump itself."""
 
-    database: str
+    database: str  # Name of the database
 
 
 class PostgresDumpLoaded(TypedDict):
     """A dump that was loaded into a managed PostgreSQL database."""
 
-    database: str
-    tables: int
-    rows: int
-    warnings: list[str]  # what the load left out
+    database: str  # Name of the database
+    tables: int  # Number of tables in the dump
+    rows: int  # Number of rows that were loaded
+    warnings: list[str]  # What the load left out, one sentence each

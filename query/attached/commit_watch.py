@@ -5,7 +5,8 @@ reports success, and other sessions see the rows. Before either happens, it writ
 in memory. A relay therefore reads that file after it has received an answer and before it forwards it. After such a
 warning, it holds the answers of that database until the standby has caught up.
 
-PostgreSQL also stops waiting, without a warning, when the postmaster has died. Nothing is forwarded after that.
+PostgreSQL also stops waiting, without a warning, when the postmaster has died. Nothing is forwarded after that. The
+kernel wakes the sessions before it makes the postmaster's pidfd readable, but it frees the postmaster's memory first.
 
 Source: `SyncRepWaitForLSN` in PostgreSQL 18's syncrep.c.
 """
@@ -16,7 +17,8 @@ import os
 import re
 import select
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from pathlib import Path
 
 from query.errors import SqlUnavailable
 
@@ -43,6 +45,7 @@ class CommitWatch:
         """The databases whose answers must wait, each with the position of its latest warning."""
         self._exit = select.poll()
         self._exit.register(process, select.POLLIN)
+        self._memory = _open_statm(process)
         self._is_closed = False
 
     def is_clear(self, database: str) -> bool:
@@ -52,7 +55,7 @@ class CommitWatch:
         if os.pread(self.log, 1, self.offset):
             self.scan()
         held = self.held
-        return not (held and (database in held or EVERY_DATABASE in held)) and not self._exit.poll(0)
+        return not (held and (database in held or EVERY_DATABASE in held)) and not self._has_died()
 
     def scan(self) -> None:
         """Read what the server has logged since the last call."""
@@ -92,8 +95,14 @@ class CommitWatch:
         stack.callback(os.close, process := os.dup(self.process))
         return log, process
 
+    def _has_died(self) -> bool:
+        try:
+            return bool(self._exit.poll(0)) or (self._memory is not None and os.pread(self._memory, 1, 0) == b"0")
+        except ProcessLookupError:
+            return True
+
     def _check_alive(self) -> None:
-        if self._is_closed or self._exit.poll(0):
+        if self._is_closed or self._has_died():
             raise SqlUnavailable("08006", "the PostgreSQL primary has stopped")
 
     def close(self) -> None:
@@ -101,3 +110,13 @@ class CommitWatch:
             self._is_closed = True
             os.close(self.log)
             os.close(self.process)
+            if self._memory is not None:
+                os.close(self._memory)
+
+
+def _open_statm(process: int) -> int | None:
+    """Open the file that gives the size of a pidfd's process. Return None if the process is gone."""
+    if found := re.search(r"(?m)^Pid:\s+(\d+)$", Path(f"/proc/self/fdinfo/{process}").read_text()):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            return os.open(f"/proc/{found[1]}/statm", os.O_RDONLY)
+    return None

@@ -110,3 +110,13 @@ async def test_nothing_passes_after_the_postmaster_has_died(watch, postmaster):
     assert not watch.is_clear("shop")
     with pytest.raises(SqlError, match="has stopped"):
         await watch.catch_up(passed)
+
+
+def test_nothing_is_clear_once_the_sessions_can_notice_the_postmasters_death():
+    for _ in range(50):  # the pidfd alone is late in some of these
+        with subprocess.Popen(["sleep", "60"], stdout=subprocess.PIPE) as process:
+            watch = CommitWatch(memory_file("log"), process_descriptor(process.pid))
+            process.kill()
+            process.stdout.read()  # PostgreSQL's sessions also wait for the end of a pipe
+            assert not watch.is_clear("shop")
+            watch.close()

@@ -46,7 +46,7 @@ class Inspect:
 @MESSAGES.message("postgres.inspection")
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """What a node has on its disk."""
+    """The copies and the log on one node's disk."""
 
     root: str
     copies: tuple[str, ...]  # the ids of its members and former members that have a data directory

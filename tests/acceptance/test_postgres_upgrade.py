@@ -1,0 +1,62 @@
+"""`db postgres upgrade` from an older minor version on conda-forge."""
+
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from bench.meshes import scratch
+from tests.acceptance.postgres.test_operations import printed
+from tests.e2e.cluster import cluster
+from tests.e2e.managed_postgres import connect, wait_for_copies
+from tests.e2e.offline_packages import conda_mirror
+from tests.e2e.postgres_clients import postmaster_of
+from tests.tools.postgres_mirror import FOLDER, mirror_environment
+
+pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("uplink")]
+
+VERSION = "SELECT extversion FROM pg_extension WHERE extname = 'vector'"
+
+
+def pretend_an_older_pgvector(node, database):
+    """Lower the recorded version as the superuser, because conda-forge has no older pgvector for PostgreSQL 18."""
+    (server,) = postmaster_of(node)
+    found = dict(each.partition("=")[::2] for each in Path(f"/proc/{server}/environ").read_text().split("\0"))
+    login = {"host": "127.0.0.1", "port": found["PORT"], "user": "postgres", "password": found["PGPASSWORD"]}
+    with psycopg.connect(**login, dbname=database, autocommit=True) as session:
+        session.execute("UPDATE pg_extension SET extversion = '0.8.0' WHERE extname = 'vector'")
+
+
+def test_an_upgrade_restarts_the_members_and_updates_pgvector():
+    mirror_environment()
+    with scratch() as folder, cluster(folder) as mesh:
+        conda_mirror(folder / "old", "postgresql 18.3.*", "pgvector")
+        mirror = folder / "mirror"
+        mirror.symlink_to(folder / "old")
+        mesh.environment["FREECLOUD_PACKAGE_MIRROR"] = mirror.as_uri()
+        first, second = mesh.start(2)
+        for name in ("first", "odd"):
+            done = first.run("db", "postgres", "create", name, "--extension", "vector")
+            assert done.status == 0, done.err
+            pretend_an_older_pgvector(first, name)
+        with connect(first) as session, connect(first, "odd") as odd:
+            session.execute("CREATE TABLE points AS SELECT '[3,4]'::vector(2) AS point")
+            odd.execute("CREATE FUNCTION mine() RETURNS int RETURN 1; ALTER EXTENSION vector ADD FUNCTION mine()")
+        wait_for_copies(mesh, 2)
+
+        mirror.unlink()
+        mirror.symlink_to(FOLDER)
+        result = printed(second, "upgrade")
+        status = printed(second, "status")
+        assert result["text"].startswith(f"upgraded postgresql from 18.3 to {status['version']}")
+        assert [each["version"] for each in status["members"]] == [status["version"]] * 2
+        updated, refused = result["notices"]
+        assert updated.startswith("updated the extension vector in first")
+        assert refused.startswith("cannot update the extension vector in odd: the app has added objects")
+        with connect(second) as session, connect(second, "odd") as odd:
+            assert session.execute("SELECT vector_norm(point) FROM points").fetchone() == (5.0,)
+            assert session.execute(VERSION).fetchone() != odd.execute(VERSION).fetchone() == ("0.8.0",)
+
+        mirror.unlink()
+        mirror.symlink_to(folder / "old")
+        assert printed(second, "upgrade")["text"].endswith("is up to date")

@@ -17,6 +17,7 @@ import trio
 from consensus.ledger.ledger_postgres import NAME
 from consensus.ledger.postgres_records import BeginDatabase, ChangeDatabase, Database, DropDatabase, PutDatabase
 from daemon.cluster.leader_wait import change_deadline
+from daemon.postgres.barrier import COMMIT
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.roles import password_of, verifier_of
@@ -215,8 +216,10 @@ async def _finish_drop(context: PostgresContext, instances: Instances, session: 
         await remove_instance(context.core, *known)
     if await session.value("SELECT 1 FROM pg_database WHERE datname = $1 AND datistemplate", name):
         await session.script(f"ALTER DATABASE {quote_name(name)} IS_TEMPLATE false")  # its owner can set that
+    # A replay to an earlier time stops at the next commit. That of the drop comes after the files are deleted.
+    await session.rows(COMMIT)
     await session.script(f"DROP DATABASE IF EXISTS {quote_name(name)} WITH (FORCE)")
-    await session.script(f"DROP ROLE IF EXISTS {quote_name(role_of(name))}")
+    await session.script(f"DROP ROLE IF EXISTS {quote_name('dump_' + role_of(name))}, {quote_name(role_of(name))}")
     await context.propose(DropDatabase(name))
     context.core.events.add("postgres.database-dropped", f"dropped the PostgreSQL database {name}")
 

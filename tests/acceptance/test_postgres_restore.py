@@ -160,8 +160,8 @@ def test_a_database_can_be_restored_from_its_creation_to_its_drop(folder):
         (node,) = mesh.nodes
         with connect(node) as session:
             created = now(session)
-        last = add_note(node, "last")
         assert node.run("db", "postgres", "create", "younger").status == 0
+        last = add_note(node, "last")
         assert node.run("db", "postgres", "drop", "first", "--yes").status == 0
 
         assert notes_at(node, last, "revived") == ["last"]

@@ -85,6 +85,10 @@ def detect(
         return _wanting(needed.paths)
     if arguments is None:
         apply_stored(draft, request.stored)
+    return _chosen(draft, rules)
+
+
+def _chosen(draft: Draft, rules: int) -> Detection:
     return {
         "manifest": manifest_text(draft.choices, rules),
         "name": draft.text("name"),

@@ -20,7 +20,7 @@ from daemon.cluster.leader_wait import change_deadline
 from daemon.postgres.barrier import COMMIT
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.node import PostgresNode
-from daemon.postgres.roles import password_of, verifier_of
+from daemon.postgres.roles import dump_role_of, password_of, verifier_of
 from daemon.postgres.sessions import Session, quote_name
 from daemon.sql.app_databases import AppDatabases
 from daemon.sql.attaching import remove_instance, store_instance
@@ -219,7 +219,7 @@ async def _finish_drop(context: PostgresContext, instances: Instances, session: 
     # A replay to an earlier time stops at the next commit. That of the drop comes after the files are deleted.
     await session.rows(COMMIT)
     await session.script(f"DROP DATABASE IF EXISTS {quote_name(name)} WITH (FORCE)")
-    await session.script(f"DROP ROLE IF EXISTS {quote_name('dump_' + role_of(name))}, {quote_name(role_of(name))}")
+    await session.script(f"DROP ROLE IF EXISTS {quote_name(dump_role_of(name))}, {quote_name(role_of(name))}")
     await context.propose(DropDatabase(name))
     context.core.events.add("postgres.database-dropped", f"dropped the PostgreSQL database {name}")
 

@@ -17,7 +17,7 @@ from daemon.postgres.dump_script import CUSTOM, END
 from daemon.postgres.dump_settings import read_settings, setting_statements, user_schema_statement
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.programs import Command
-from daemon.postgres.roles import password_of, verifier_of
+from daemon.postgres.roles import dump_role_of, password_of, verifier_of
 from daemon.postgres.sessions import LOGIN_S, OPTIONS, Session, connect_port, local_session, quote_name
 from daemon.sql.replica_secrets import role_of
 from mesh.errors import DamagedError, DeadlineError, FailedError, FreecloudError, OutcomeUnknown
@@ -48,11 +48,6 @@ IS_READY = """\
 SELECT 1 FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.roleid JOIN pg_roles d ON d.oid = m.member
 WHERE r.rolname = $1 AND d.rolname = $2"""
 SCHEMA_OF = "SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE extname = $1"
-
-
-def dump_role_of(name: str) -> str:
-    """Name the role that dumps a database. Unlike the owner, it sees the rows that row-level security hides."""
-    return "dump_" + role_of(name)
 
 
 async def run_dump(context: PostgresContext, port: int, name: str, give: Give, *, is_plain: bool) -> dict[str, str]:

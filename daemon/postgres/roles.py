@@ -32,6 +32,11 @@ SELECT rolname, rolpassword, rolconnlimit, current_setting('max_connections') FR
 """
 
 
+def dump_role_of(name: str) -> str:
+    """Name the role that dumps a database. Unlike the owner, it sees the rows that row-level security hides."""
+    return "dump_" + role_of(name)
+
+
 def password_of(context: PostgresContext, name: str) -> str:
     """Return the password of a database's role on the server. Only the nodes know it."""
     return hmac.new(context.password().encode(), f"role {role_of(name)}".encode(), "sha256").hexdigest()

@@ -23,7 +23,7 @@ def configure(place: Any) -> None:
 
 def restore(options: argparse.Namespace) -> int:
     body = {"database": options.database, "at": with_zone(options.at), "name": options.name}
-    return server._follow(options, "/restore", body)
+    return server.follow(options, "/restore", body)
 
 
 def with_zone(text: str) -> str:

@@ -97,13 +97,13 @@ def _row(member: PostgresMember) -> list[str]:
 
 def switchover(options: argparse.Namespace) -> int:
     try:
-        return _follow(options, "/switchover", {"to": options.to, "may_pause": options.yes})
+        return follow(options, "/switchover", {"to": options.to, "may_pause": options.yes})
     except FreecloudError as error:
         if error.stable_code != "postgres.would-pause" or not _can_ask():
             raise
         output.warn(f"{error.what}: {error.why}")
     _confirm("Switch over anyway?")
-    return _follow(options, "/switchover", {"to": options.to, "may_pause": True})
+    return follow(options, "/switchover", {"to": options.to, "may_pause": True})
 
 
 def change_settings(options: argparse.Namespace) -> int:
@@ -115,7 +115,7 @@ def change_settings(options: argparse.Namespace) -> int:
         if name in settings:
             raise UsageError(f"{name} is given twice")
         settings[name] = value
-    return _follow(options, "/settings", {"settings": settings, "reset": options.reset})
+    return follow(options, "/settings", {"settings": settings, "reset": options.reset})
 
 
 def show_settings(options: argparse.Namespace) -> int:
@@ -138,7 +138,7 @@ def show_settings(options: argparse.Namespace) -> int:
 
 
 def upgrade(options: argparse.Namespace) -> int:
-    return _follow(options, "/upgrade")
+    return follow(options, "/upgrade")
 
 
 def show_log(options: argparse.Namespace) -> int:
@@ -155,7 +155,7 @@ def show_log(options: argparse.Namespace) -> int:
 
 
 def recover(options: argparse.Namespace) -> int:
-    return _follow(options, "/recover", {"accept_loss": options.accept_loss, "on": options.on})
+    return follow(options, "/recover", {"accept_loss": options.accept_loss, "on": options.on})
 
 
 def discard(options: argparse.Namespace) -> int:
@@ -187,7 +187,7 @@ def destroy(options: argparse.Namespace) -> int:
     return 0
 
 
-def _follow(options: argparse.Namespace, path: str, body: dict[str, Any] | None = None) -> int:
+def follow(options: argparse.Namespace, path: str, body: dict[str, Any] | None = None) -> int:
     """Start an operation, and show its progress and its result."""
     progress = output.Progress()
     line: PostgresProgress = {"text": "", "done": False, "notices": []}

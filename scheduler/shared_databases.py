@@ -74,7 +74,12 @@ def check_engine_owner(state: LedgerState, app: str, engine: str) -> None:
 
 
 def check_binding(state: LedgerState, manifest: Manifest) -> None:
-    """Raise MissingError if a release that asks for PostgreSQL would get the built-in engine."""
+    """Raise MissingError if a release would get the built-in engine although it or its app has chosen PostgreSQL."""
+    is_built_in = manifest.has_database and not (manifest.engine or manifest.wants_postgres)
+    if is_built_in and manifest.name in state.postgres.unbound_apps:
+        what, why = f"{manifest.name} cannot return to the built-in engine", "its PostgreSQL database was dropped"
+        hint = "deploy it with `database: {engine: NAME}`, or remove the app first"
+        raise MissingError(what, why=why, hint=hint)
     if manifest.wants_postgres and state.postgres.database_of(manifest.name) is None:
         what, hint = f"{manifest.name} cannot use PostgreSQL", "deploy the app again to get a new, empty one"
         raise MissingError(what, why="its database was dropped", hint=hint)
@@ -110,6 +115,10 @@ def engine_warnings(state: LedgerState, manifest: Manifest) -> list[str]:
         warnings.append(
             f"{app.name} now uses the database {new}, but its data stays in {old}; see `freecloud db backup`"
         )
+        for other in sorted(state.apps.keys() - {app.name}):
+            if manifest.engine and _uses(state, state.apps[other], app.name):
+                cure = f"deploy it with `database: {{engine: {new}}}` too"
+                warnings.append(f"{other} shared the database of {app.name}, and stays on {old}; {cure}")
     return warnings
 
 

@@ -41,6 +41,8 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
             command.add_argument("--no-expiry", action="store_true", help=summary)
             summary = "for a drill: leave out the apps, their cron jobs, and all links to outside services"
             command.add_argument("--no-apps", action="store_true", help=summary)
+            summary = "leave this PostgreSQL database empty, and restore all apps as stopped (repeatable)"
+            command.add_argument("--skip-database", action="append", default=[], metavar="NAME", help=summary)
     _configure_extract(place)
     listing.configure(place)
     schedule.configure(place)
@@ -101,6 +103,7 @@ def restore(options: argparse.Namespace) -> int:
         raise UsageError("cannot restore from stdin", why=why, hint="save it to a file")
     with _context(options) as context:
         context = replace(context, no_expiry=options.no_expiry, no_apps=options.no_apps)
+        context = replace(context, skipped_databases=frozenset(options.skip_database))
         report = operations.restore(locations.source(options), cache(partial(passphrase.existing, options)), context)
     return _print(options, report, "restored")
 

@@ -114,6 +114,7 @@ def restore(location: Location, passphrase: Callable[[], str], context: Context)
         target.begin(context)
         finished = target.finished_sections(context)
         entries = drill.isolated(reader.entries(), context) if context.no_apps else reader.entries()
+        entries = postgres.without_skipped(entries, context) if context.skipped_databases else entries
         for name, section in groupby(entries, lambda entry: entry.section):
             if name not in finished:  # apps that have started since may have written to it
                 sections.load(name).restore(section, context)

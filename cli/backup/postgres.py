@@ -17,6 +17,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, BinaryIO
 
 from cli.backup.archive import Entry, SectionWriter
@@ -128,8 +129,30 @@ def restore(entries: Iterator[Entry], context: Context) -> None:
             continue
         except FreecloudError as error:
             failure = naming(error, f"cannot restore {what}")
-            failure.hint = "; ".join(filter(None, (error.hint, "no app was started; repeat the restore to go on")))
+            again = "no app was started; repeat the restore to go on"
+            if entry.kind == DUMP and error.kind is not Kind.UNAVAILABLE:
+                again += f", if necessary with `--skip-database {entry.header['name']}`"
+            failure.hint = "; ".join(filter(None, (error.hint, again)))
             raise failure from error
+
+
+def without_skipped(entries: Iterator[Entry], context: Context) -> Iterator[Entry]:
+    """Leave out the dumps that the user has named, and keep every app from starting on an empty database."""
+    skipped = set()
+    for entry in entries:
+        if (entry.section, entry.kind) == ("postgres", DUMP) and entry.header["name"] in context.skipped_databases:
+            skipped.add(entry.header["name"])
+        elif entry.kind == "release" and skipped:
+            yield replace(entry, header=entry.header | {"app": entry.header["app"] | {"is_stopped": True}})
+        else:
+            yield entry
+    for name in sorted(context.skipped_databases - skipped):
+        context.warn(f"--skip-database had no effect on {name}, which is not a PostgreSQL database in this backup")
+    if skipped:
+        context.warn(
+            f"left {', '.join(sorted(skipped))} empty, and all apps stopped; get a dump with `freecloud backup "
+            "extract --database NAME`, load it, and run `freecloud apps start` for each app"
+        )
 
 
 def _load(entry: Entry, context: Context) -> None:
@@ -138,9 +161,9 @@ def _load(entry: Entry, context: Context) -> None:
     def show(size_bytes: int) -> None:
         context.progress(f"restoring database {name}: {size(size_bytes)}")
 
-    dump, replace = _dump_of(entry), str(context.resuming).lower()
+    dump, resuming = _dump_of(entry), str(context.resuming).lower()
     try:
-        loaded = upload(context.client, name, dump, show, source=name, replace=replace)
+        loaded = upload(context.client, name, dump, show, source=name, replace=resuming)
     except FreecloudError:
         while dump.read(BLOCK_BYTES):  # raises BrokenOff if this attempt does not count
             continue

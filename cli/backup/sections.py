@@ -50,6 +50,7 @@ class Context:
     started_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
     no_expiry: bool = False  # leave out the buckets' expiry rules when restoring
     no_apps: bool = False  # restore as `cli.backup.drill` describes
+    skipped_databases: frozenset[str] = frozenset()  # managed ones whose dumps are not loaded
     mesh_level: int = 0  # the mesh's feature level when the backup began
     omissions: list[str] = field(default_factory=list)
     apps_lacking_volumes: set[str] = field(default_factory=set)  # they are saved as stopped

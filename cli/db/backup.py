@@ -23,7 +23,7 @@ from cli.db.restoring import is_built_in_dump, restore_from
 from cli.options import LINUX_ONLY, home_of, is_linux
 from daemon.postgres.dump_script import CUSTOM
 from daemon.sql.csv_lines import csv_line
-from mesh.errors import ConflictError, MissingError, UsageError
+from mesh.errors import ConflictError, MissingError, UnavailableError, UsageError
 
 if TYPE_CHECKING:
     from cli.documents import Backup
@@ -62,12 +62,32 @@ def _managing_node(options: argparse.Namespace) -> Client | None:
 
     Call it after `session_of`, which checks that the role may connect to the database.
     """
-    from daemon.client import Client
-
     if options.database in (None, OWNER):
         return None
-    client = Client(home_of(options) / "run" / "daemon.sock")
+    client = _local_client(options)
     return client if options.database in managed_databases(client) else None
+
+
+def _local_client(options: argparse.Namespace) -> Client:
+    from daemon.client import Client
+
+    return Client(home_of(options) / "run" / "daemon.sock")
+
+
+def _warn_of_managed_apps(options: argparse.Namespace) -> None:
+    """Say that the default database lacks the apps on PostgreSQL, or has their tables from before `db move`."""
+    if options.database is not None:
+        return
+    try:
+        apps = sorted(filter(None, managed_databases(_local_client(options)).values()))
+    except UnavailableError as error:  # the backup itself may work without a quorum
+        output.warn(f"cannot check whether apps have their data in PostgreSQL instead: {error}")
+        return
+    if apps:
+        output.warn(
+            f"this backup lacks the current data of {', '.join(apps)}, which is in PostgreSQL; "
+            f"add `--database {apps[0]}`, or use `freecloud backup`"
+        )
 
 
 def backup(options: argparse.Namespace) -> int:
@@ -78,6 +98,7 @@ def backup(options: argparse.Namespace) -> int:
     path, progress = Path(options.file), output.Progress()
     with closing(session_of(options)) as session:
         dump: Dump | PlainDump
+        _warn_of_managed_apps(options)
         client = _managing_node(options)
         if client is not None and not options.csv:
             dump = PlainDump(client, options.database, lambda rows: progress.show(f"{rows} rows"))

@@ -66,12 +66,17 @@ class PostgresState:
         self._unfinished: dict[str, bool] = {}
         self.unfinished: Mapping[str, bool] = MappingProxyType(self._unfinished)
         """The databases that are being created (False) or dropped (True). They are not among `databases`."""
+        self.unbound_apps: frozenset[str] = frozenset()
+        """The existing apps whose databases were dropped. Their old releases must not get the built-in engine."""
         self.retired: tuple[Retired, ...] = ()
         self.dead_archives: tuple[str, ...] = ()
         """The ids of removed servers, until their archives are deleted."""
 
     def database_of(self, app: str) -> Database | None:
         return next((each for each in self._databases.values() if each.app == app), None) if app else None
+
+    def remove_app(self, app: str) -> None:
+        self.unbound_apps -= {app}
 
     def forget(self, node: NodeId) -> None:
         """Forget the retired copies of a node that was removed. The planner removes its member."""
@@ -240,7 +245,8 @@ class PostgresState:
             return conflict(f"cannot create the database {name}", "it was changed meanwhile")
         if refusal := self._refuse_another(name):
             return refusal
-        self._databases.pop(name, None)
+        if (known := self._databases.pop(name, None)) is not None and known.app in self._facts().apps:
+            self.unbound_apps |= {known.app}
         self._unfinished[name] = change.is_drop
         return done()
 
@@ -274,6 +280,7 @@ class PostgresState:
         if (other := self.database_of(database.app)) is not None and other.name != database.name:
             return conflict(f"cannot give the database {database.name} to {database.app}", f"it has {other.name}")
         self._unfinished.pop(database.name, None)
+        self.unbound_apps -= {database.app}
         self._databases[database.name] = replace(database, created_ms=known.created_ms if known else context.time_ms)
         return done()
 
@@ -296,6 +303,7 @@ class PostgresState:
         databases = tuple(self._databases[name] for name in sorted(self._databases))
         state = PostgresSnapshot(self.server, databases, self.retired, self.dead_archives)
         state = replace(state, unfinished=tuple(sorted(self._unfinished.items())))
+        state = replace(state, unbound_apps=tuple(sorted(self.unbound_apps)))
         return b"" if state == PostgresSnapshot() else POSTGRES.encode(state)
 
     def check(self, payload: bytes) -> None:
@@ -303,6 +311,7 @@ class PostgresState:
 
     def restore(self, payload: bytes) -> None:
         state = _read(payload)
+        self.unbound_apps = frozenset(state.unbound_apps)
         self._unfinished.clear()
         self._unfinished.update(state.unfinished)
         self._databases.clear()

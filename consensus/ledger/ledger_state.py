@@ -310,6 +310,7 @@ class LedgerState:
             self.runs.remove_app(entry.name)
             self.autoscale.remove_app(entry.name)
             self.moves.remove_app(entry.name)
+            self.postgres.remove_app(entry.name)
             self.ports.prune()
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)

@@ -255,6 +255,7 @@ class PostgresSnapshot:
     retired: tuple[Retired, ...] = ()
     dead_archives: tuple[str, ...] = ()
     unfinished: tuple[tuple[str, bool], ...] = ()
+    unbound_apps: tuple[str, ...] = ()
 
 
 PostgresChange = (

@@ -13,6 +13,7 @@ from typing import cast
 
 import trio
 
+from daemon.postgres import dump_checks
 from daemon.postgres.dump_script import Splitter, Statement
 from daemon.postgres.dump_settings import literal, setting_statements, unquote, user_schema_statement
 from daemon.postgres.sessions import Session, quote_name
@@ -25,7 +26,7 @@ from query.pgwire.client_protocol import CopyBegins, Done, Failed, ServerNotice
 WARNINGS_MAX, WARNING_CHARACTERS_MAX = 50, 400
 
 NAME = rb'(?:"(?:[^"]|"")*"|[^\s",;.()]+)'
-OWNER = re.compile(rb"ALTER (?:SCHEMA (%b)|.*) OWNER TO (%b);" % (NAME, NAME), re.S | re.I)
+OWNER = re.compile(rb"ALTER (?:SCHEMA (%b)|.*[^,\s])\s+OWNER TO (%b);" % (NAME, NAME), re.S | re.I)
 SCHEMA = re.compile(rb"CREATE SCHEMA (?:IF NOT EXISTS )?(%b)(?: AUTHORIZATION %b)?;" % (NAME, NAME), re.I)
 EXTENSION = re.compile(rb"CREATE\s+EXTENSION\s+(?:IF NOT EXISTS\s+)?(%b)(?:.*?SCHEMA (%b))?" % (NAME, NAME), re.I)
 POLICY = re.compile(
@@ -103,7 +104,7 @@ class ScriptLoad:
         """Held back until the extensions exist, because the superuser's session cannot see an uncommitted schema."""
         self._created_schemas: list[str] = []
         self._path: str | None = None
-        self._has_skipped_grants = False
+        self._has_skipped_grants = self._has_set_checks_aside = False
         self.tables = self.rows = 0
         self.warnings: list[str] = []
 
@@ -123,6 +124,10 @@ class ScriptLoad:
             raise DamagedError("the backup is empty or truncated", why="it has no SQL statements")
         await self._create_schemas()
         await self._session.script("SET client_encoding = 'UTF8'; SET standard_conforming_strings = on")
+        if self._has_set_checks_aside:
+            await self._widen_path()
+            await self._run(dump_checks.PUT_BACK.encode())
+            await self._set_path(self._path or "")
         for text in (*setting_statements(settings), *map(user_schema_statement, self._user_schemas)):
             await self._run(text.encode())
         await self._session.script("SET CONSTRAINTS ALL IMMEDIATE; SET synchronous_commit = on")
@@ -154,6 +159,10 @@ class ScriptLoad:
             return
         if not _begins(statement, ("set",)):
             await self._create_schemas()
+        is_data = statement.has_rows or _begins(statement, ("insert",))
+        if is_data and self._splitter.is_dump and not self._has_set_checks_aside:
+            self._has_set_checks_aside = True
+            await self._run(dump_checks.SET_ASIDE.encode())
         if statement.has_rows:
             await self._begin_rows(text)
         elif _begins(statement, ("refresh",)):  # its query must see what the app's own refresh would see
@@ -218,14 +227,17 @@ class ScriptLoad:
                 await self._attempt(statement.text, statement.text)
 
     async def _begin_rows(self, text: bytes) -> None:
-        """Begin a COPY. A dump empties the search path, on which the functions of checks may depend."""
         if self._splitter.is_dump:
-            self._path = await self._session.value("SELECT pg_catalog.current_setting('search_path')")
-            if self._path in ("", '""'):
-                schemas = ("$user", *self._user_schemas, "public", *self._created_schemas)
-                await self._set_path(", ".join(map(quote_name, schemas)))
+            await self._widen_path()
         await self._client.send_statement(text)
         await self._client.begin_rows()
+
+    async def _widen_path(self) -> None:
+        """Undo a dump's empty search path, because the functions of checks and generated columns may need one."""
+        self._path = await self._session.value("SELECT pg_catalog.current_setting('search_path')")
+        if self._path in ("", '""'):
+            schemas = ("$user", *self._user_schemas, "public", *self._created_schemas)
+            await self._set_path(", ".join(map(quote_name, schemas)))
 
     async def _apply_rows(self, rows: bytes) -> None:
         await self._client.send_rows(rows)

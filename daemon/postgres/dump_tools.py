@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
-from functools import partial
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import trio
 
 from daemon.postgres.context import STATUS_HINT, PostgresContext
 from daemon.postgres.databases import SAFE_EXTENSIONS, enable_extensions
-from daemon.postgres.dump_load import LoadClient, ScriptLoad
+from daemon.postgres.dump_load import EnableExtension, LoadClient, ScriptLoad
 from daemon.postgres.dump_script import CUSTOM, END
 from daemon.postgres.dump_settings import read_settings, setting_statements, user_schema_statement
 from daemon.postgres.node import PostgresNode
 from daemon.postgres.programs import Command
+from daemon.postgres.restore_repair import HAS_OBJECTS
 from daemon.postgres.roles import dump_role_of, password_of, verifier_of
 from daemon.postgres.sessions import LOGIN_S, OPTIONS, Session, connect_port, local_session, quote_name
 from daemon.sql.replica_secrets import role_of
-from mesh.errors import DamagedError, DeadlineError, FailedError, FreecloudError, OutcomeUnknown
+from mesh.errors import ConflictError, DamagedError, DeadlineError, FailedError, FreecloudError, OutcomeUnknown
 from mesh.http.streams import SocketByteStream
 from query.errors import SqlUnavailable
 from query.pgwire.client import PgClient
@@ -80,7 +80,12 @@ async def run_dump(context: PostgresContext, port: int, name: str, give: Give, *
             if len(tail) > TAIL_BYTES:  # the end is held back until pg_dump has succeeded
                 await give(tail[:-TAIL_BYTES])
                 tail = tail[-TAIL_BYTES:]
-        await tool.finish()
+        try:
+            await tool.finish()
+        except FailedError as error:
+            if "too many connections for database" in error.why or "permission denied for database" in error.why:
+                error.hint = f"its owner has limited the logins; `freecloud db postgres create {name}` undoes that"
+            raise
     if is_plain:
         before, marker, after = tail.rpartition(b"--\n" + END)
         statements = (*setting_statements(settings), user_schema_statement(role_of(name)))
@@ -108,8 +113,8 @@ async def run_load(
     node: PostgresNode, port: int, name: str, take: Take, source: str, settings: Mapping[str, str], replace: bool
 ) -> ScriptLoad:
     """Load a dump in either format, and commit. The caller passes a barrier."""
-    context, enable = node.context, partial(_enable_extension, node, port, name)
-    async with _owner_client(context, port, name) as client:
+    context = node.context
+    async with _extensions(node, port, name) as enable, _owner_client(context, port, name) as client:
         load = ScriptLoad(client, role_of(name), source and role_of(source), enable)
         if replace:
             await Session(client).script("DROP OWNED BY CURRENT_USER CASCADE")
@@ -175,18 +180,46 @@ async def _convert(context: PostgresContext, first: bytes, take: Take, give: Giv
             raise failure
 
 
-async def _enable_extension(node: PostgresNode, port: int, name: str, extension: str, schema: str) -> None:
-    """Create a safe extension that only the superuser can create. This is not undone if the load fails."""
-    if extension not in SAFE_EXTENSIONS:
-        return
-    await enable_extensions(node, name, (extension,))
-    async with local_session(port, node.context.password(), name) as session:
-        await session.script("SET lock_timeout = '10s'")  # the load's own transaction may hold the lock
-        if schema and schema != await session.value(SCHEMA_OF, extension):
-            await session.script(
-                f"CREATE SCHEMA IF NOT EXISTS {quote_name(schema)} AUTHORIZATION {quote_name(role_of(name))}; "
-                f"ALTER EXTENSION {quote_name(extension)} SET SCHEMA {quote_name(schema)}"
-            )
+@asynccontextmanager
+async def _extensions(node: PostgresNode, port: int, name: str) -> AsyncIterator[EnableExtension]:
+    """Give a function that creates a safe extension in a schema, which only the superuser can do.
+
+    That happens outside the load's transaction. If the load fails, the extensions stay, in their former schemas.
+    """
+    moved: dict[str, str] = {}
+
+    async def move(session: Session, extension: str, schema: str) -> None:
+        await session.script(
+            "SET lock_timeout = '10s';"  # the load's own transaction may hold the lock
+            f"CREATE SCHEMA IF NOT EXISTS {quote_name(schema)} AUTHORIZATION {quote_name(role_of(name))}; "
+            f"ALTER EXTENSION {quote_name(extension)} SET SCHEMA {quote_name(schema)}"
+        )
+
+    async def enable(extension: str, schema: str) -> None:
+        if extension not in SAFE_EXTENSIONS:
+            return
+        is_new = await enable_extensions(node, name, (extension,))
+        async with local_session(port, node.context.password(), name) as session:
+            if not schema or schema == (old := await session.value(SCHEMA_OF, extension)):
+                return
+            if not is_new and await session.value(HAS_OBJECTS):
+                why = f"{name} may use it from the schema {old}, and the dump has it in {schema}"
+                raise ConflictError(
+                    f"cannot move the extension {extension}", why=why, hint="restore into a new database"
+                )
+            moved.setdefault(extension, old)
+            await move(session, extension, schema)
+
+    try:
+        yield enable
+    except OutcomeUnknown:
+        raise
+    except BaseException:
+        with trio.move_on_after(PREPARE_S, shield=True), suppress(FreecloudError):  # the load's error is reported
+            for extension, schema in moved.items():
+                async with local_session(port, node.context.password(), name) as session:
+                    await move(session, extension, schema)
+        raise
 
 
 @asynccontextmanager

@@ -26,8 +26,8 @@ async def prepare_switchover(node: PostgresNode, to: NodeId | None, *, may_pause
     name = before.name(target)
     if target != server.primary and not before.streams(server.spare) and not may_pause:
         raise RefusedError(
-            f"a switchover to {name} pauses writes until the data has been copied to another node",
-            why="there is no spare to become the standby, and the old primary's copy cannot be reused",
+            f"a switchover to {name} makes the server unavailable until the data has been copied again",
+            why="there is no spare to become the standby, and the old primary's node needs room for a second copy",
             hint="pass --yes to go ahead",
             code="postgres.would-pause",
         )

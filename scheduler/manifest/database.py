@@ -30,7 +30,7 @@ def with_database(top: Section, manifest: Manifest) -> Manifest:
     extensions: set[str] = set()
     for place in (top, section):
         if place is not None and (named := _extensions(place)):
-            _check_own_database(place, manifest.name, owner, attached)
+            _check_own_database(place, manifest.name, owner)
             extensions |= named
     secrets = (*manifest.secrets, *[DATABASE + owner] * bool(owner), *[ENGINE + attached] * bool(attached))
     return replace(manifest, secrets=secrets, wants_postgres=engine == POSTGRES, extensions=tuple(sorted(extensions)))
@@ -76,16 +76,8 @@ def _extensions(place: Section) -> set[str]:
     return names
 
 
-def _check_own_database(place: Section, name: str, owner: str, attached: str) -> None:
-    """Refuse extensions for a database that cannot be the app's own on the managed server."""
-    if attached:
-        hint = (
-            f"create them in {attached} itself, for example with `freecloud db postgres create {attached} --extension`"
-        )
-    elif owner not in ("", name):
-        hint = f"list them in the app.yaml of {owner}"
-    elif not owner:
-        hint = "add that line, or remove `extensions`"
-    else:
-        return
-    raise mistake(place.node_of(EXTENSIONS), "extensions needs `database: {engine: postgres}`", hint=hint)
+def _check_own_database(place: Section, name: str, owner: str) -> None:
+    """Refuse extensions for an app without a database role of its own. A deploy checks the engine."""
+    if owner != name:
+        hint = f"list them in the app.yaml of {owner}" if owner else "add that line, or remove `extensions`"
+        raise mistake(place.node_of(EXTENSIONS), "extensions needs `database: {engine: postgres}`", hint=hint)

@@ -84,7 +84,7 @@ class Planner:
         if self._is_lost(primary):
             return Step.PROMOTE, server.standby, f"the primary on {self._name(primary)} was lost"
         # Without a new standby the promoted member could serve nobody, and the old primary would have to be copied.
-        has_successor = len(server.members) > 2 or self._candidate() or self._report(primary.node)
+        has_successor = len(server.members) > 2 or self._candidate()
         is_expected_back = self._standing(primary) is not Standing.LEAVING
         if self._lasts("down", primary, PRIMARY_DOWN_S) and (has_successor or not is_expected_back):
             return Step.PROMOTE, server.standby, f"the primary on {self._name(primary)} stopped responding"

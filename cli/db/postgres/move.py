@@ -45,6 +45,7 @@ def run(options: argparse.Namespace) -> int:
         how = "without its data" if options.empty else f"with {copied}"
         started = f"; starting {', '.join(result['started'])}" if result["started"] else ""
         output.sentence(f"moved {result['app']} to PostgreSQL {how}{started}")
+        output.note(f"`db query`, `db migrate` and `db backup` now need `--database {result['app']}` for its data")
         output.note("the old tables stay in the built-in engine; to delete them, run:")
         output.note(f"  freecloud db query 'DROP SCHEMA {result['old_schema']} CASCADE'", as_is=True)
     return 0

@@ -30,6 +30,7 @@ from daemon.web.answers import Emit
 from gossip.record import ReplicaHealth
 from mesh.errors import ConflictError, FreecloudError, MissingError, RefusedError, UsageError
 from scheduler.manifest.manifest import Manifest, decode_manifest
+from scheduler.shared_databases import check_engine_owner
 from scheduler.volumes.tools.workers import background
 
 REPEAT_S = 15.0
@@ -39,6 +40,12 @@ REPEAT_S = 15.0
 async def check_postgres(services: Services, manifest: Manifest) -> None:
     """Refuse a manifest that asks for PostgreSQL or its extensions if the app cannot have them. Changes nothing."""
     state, app, context = services.ledger.state, manifest.name, services.postgres.node.context
+    if manifest.engine in state.postgres.databases:
+        check_engine_owner(state, app, manifest.engine)
+        return
+    if manifest.engine:
+        why = f"{manifest.engine} is not a database of the managed PostgreSQL server"
+        raise UsageError(f"{app} cannot have extensions", why=why, hint="remove `extensions`, and create them there")
     services.scheduler.check(manifest)  # before the download and the binding, which a refused deploy does not undo
     if state.postgres.database_of(app) is not None:
         return
@@ -56,9 +63,10 @@ async def check_postgres(services: Services, manifest: Manifest) -> None:
 
 def plan_postgres(state: LedgerState, manifest: Manifest) -> list[Step]:
     """List what a deploy would create."""
-    database = state.postgres.database_of(manifest.name) or state.postgres.databases.get(manifest.name)
+    named = state.postgres.databases.get(manifest.engine)
+    database = named or state.postgres.database_of(manifest.name) or state.postgres.databases.get(manifest.name)
     texts = ["start a PostgreSQL server"] if state.postgres.server is None else []
-    if database is None or not database.app:
+    if named is None and (database is None or not database.app):
         texts.append(f"{'use the existing' if database else 'create the'} PostgreSQL database {manifest.name}")
     enabled = () if database is None else database.extensions
     texts += [f"create the extension {name}" for name in manifest.extensions if name not in enabled]
@@ -83,6 +91,9 @@ async def open_postgres(services: Services, manifest: Manifest, emit: Emit[Deplo
 
     text = "preparing the PostgreSQL database"
     async with background(repeat):
+        if manifest.engine:
+            await enable_extensions(node, manifest.engine, manifest.extensions)
+            return
         if (database := state.postgres.database_of(app)) is None:
             if state.postgres.server is None:
                 await report("downloading PostgreSQL")
@@ -124,8 +135,16 @@ async def _switch(services: Services, app: str) -> list[str]:
 
 
 async def _count_abandoned_tables(services: Services, app: str) -> int:
-    """Count the app's tables in the built-in engine. Raise RefusedError if a release has served with them."""
+    """Count the app's tables in the built-in engine. Raise RefusedError if a release may have served with them."""
     count = await services.app_databases.count_tables(app, deadline=change_deadline(services, GRANT_S))
+    if count and app not in services.ledger.state.apps:
+        raise RefusedError(
+            f"cannot give {app} a PostgreSQL database in a deploy",
+            why="the built-in engine has the tables of an earlier app of that name",
+            hint=f"deploy it with `database: true` and run `freecloud db move {app} --to postgres`, or delete the "
+            f"tables with `freecloud db query 'DROP SCHEMA {role_of(app)} CASCADE'`",
+            code="postgres.move-needed",
+        )
     if count and any(_has_served(services, user) for user in _users(services.ledger.state, app)):
         raise RefusedError(
             f"cannot switch {app} to PostgreSQL in a deploy",

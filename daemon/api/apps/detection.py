@@ -10,6 +10,7 @@ from daemon.api.body import json_of
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.api.views import app_document
+from daemon.cluster.leader_wait import change_deadline
 from daemon.documents.detection import Detection, PostgresEligibility
 from daemon.web.validation import schema, strings_of
 from mesh.errors import ExhaustedError
@@ -26,6 +27,8 @@ DETECT = schema(
     process="string",
     database="boolean",
 )
+
+COUNT_S = 30.0
 
 
 async def detect_app(call: Call) -> Detection:
@@ -52,23 +55,27 @@ async def detect_app(call: Call) -> Detection:
         database=request.get("database") is not False,
     )
     found = await trio.to_thread.run_sync(work)  # parsing large files would stall the event loop
-    if chooses_postgres(found) and (obstacle := _postgres_obstacle(call.services, found["name"])):
+    if chooses_postgres(found) and (obstacle := await _postgres_obstacle(call.services, found["name"])):
         return await trio.to_thread.run_sync(partial(work, postgres_obstacle=obstacle))
     return found
 
 
 async def check_postgres(call: Call) -> PostgresEligibility:
-    return {"obstacle": _postgres_obstacle(call.services, call.query("app")) or None}
+    return {"obstacle": await _postgres_obstacle(call.services, call.query("app")) or None}
 
 
-def _postgres_obstacle(services: Services, name: str) -> str:
+async def _postgres_obstacle(services: Services, name: str) -> str:
     """Say why detection must not give an app the managed PostgreSQL server. Return "" if it may."""
     from daemon.apps.detection.rules import has_never_run
 
     state = services.ledger.state
     if state.postgres.database_of(name) is not None:
         return ""
-    if name in state.apps and DATABASE + name in state.secrets and not has_never_run(app_document(services, name)):
+    if name in state.apps:
+        has_data = DATABASE + name in state.secrets and not has_never_run(app_document(services, name))
+    else:  # it inherits the tables of a removed or restored app
+        has_data = await services.app_databases.count_tables(name, deadline=change_deadline(services, COUNT_S)) > 0
+    if has_data:
         return f"{name} keeps the database that it has; to change that, run `freecloud db move {name} --to postgres`"
     if state.postgres.server is None and (why := services.postgres.unfit()):
         return f"this node cannot create a PostgreSQL server: {why}"

@@ -168,6 +168,47 @@ def test_a_script_that_fails_leaves_nothing(node, tmp_path, script, cause):
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("has_table", [False, True])
+def test_a_failed_restore_leaves_an_extension_in_its_schema(node, has_table):
+    name = f"vectors-{has_table:d}"
+    run(node, "db", "postgres", "create", name, "--extension", "vector")
+    if has_table:
+        run(node, "db", "query", "--database", name, "CREATE TABLE items (place vector(1))")
+    script = "CREATE SCHEMA other;\nCREATE EXTENSION IF NOT EXISTS vector WITH SCHEMA other;\nSELECT 1 / 0;\n"
+    done = node.run("db", "restore", "-", "--database", name, stdin=script)
+    assert ("cannot move the extension vector" if has_table else "division by zero") in done.err
+    assert values(node, name, "SELECT '[1]'::vector <-> '[3]'") == [2]
+
+
+CHANGING_CHECKS = """
+CREATE TABLE limits (most int);
+INSERT INTO limits VALUES (5);
+CREATE FUNCTION fits(int) RETURNS bool LANGUAGE sql IMMUTABLE AS 'SELECT $1 <= (SELECT most FROM limits)';
+CREATE DOMAIN small AS int CONSTRAINT small_fits CHECK (fits(VALUE));
+CREATE TABLE bookings (n int CONSTRAINT n_fits CHECK (fits(n)), m small, day date CONSTRAINT past CHECK (day <= now()))
+    PARTITION BY LIST (n);
+CREATE TABLE all_bookings PARTITION OF bookings DEFAULT;
+COMMENT ON CONSTRAINT past ON bookings IS 'kept';
+INSERT INTO bookings VALUES (5, 5, '2020-01-01');
+UPDATE limits SET most = 1
+"""
+
+
+@pytest.mark.soak
+def test_rows_that_no_longer_pass_a_check_are_restored(node, tmp_path):
+    run(node, "db", "query", "--database", create(node, "checked"), CHANGING_CHECKS)
+    run(node, "db", "backup", str(tmp_path / "dump.sql"), "--database", "checked")
+    done = node.run("db", "restore", str(tmp_path / "dump.sql"), "--database", create(node, "checked-2"))
+    assert done.status == 0 and "n_fits of public.bookings is NOT VALID" in done.err, done.err
+    checks = (
+        "SELECT string_agg(concat(conname, '=', convalidated, obj_description(oid)), ' ' ORDER BY conname)"
+        " FROM pg_constraint WHERE contype = 'c' AND coninhcount = 0 AND connamespace = 'public'::regnamespace"
+    )
+    assert values(node, "checked-2", "SELECT n + m FROM bookings", checks) == [10, "n_fits=f past=tkept small_fits=f"]
+    assert "n_fits" in node.run("db", "query", "--database", "checked-2", "INSERT INTO bookings VALUES (2, 1)").err
+
+
+@pytest.mark.soak
 def test_a_custom_dump_that_is_cut_off_is_refused(node, tmp_path):
     whole = b"".join(node.client.content("GET", f"{PATH}/databases/dumped/dump"))
     (path := tmp_path / "dump").write_bytes(whole[:-20])

@@ -97,6 +97,37 @@ def test_an_app_moves_with_everything_in_its_schema_and_stays(node, deploy):
     assert database_of(node, "old-shop") == "old-shop"
 
 
+@pytest.mark.soak
+def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, deploy, tmp_path):
+    deploy("news", "database: true\n")
+    deploy("news-jobs", "database: news\n")
+    with session(node, "news") as old:
+        old.execute("CREATE TABLE posts (id int)")
+    run(node, "db", "move", "news", "--to", "postgres", "--yes")
+    assert "lacks the current data of" in run(node, "db", "backup", str(tmp_path / "default.sql"))
+
+    run(node, "db", "postgres", "create", "news-copy")
+    said = deploy("news", "database: {engine: news-copy, extensions: [vector]}\n")
+    assert "news-jobs shared the database of news, and stays on news" in said
+    with session(node, "news") as copy:
+        assert copy.execute("SELECT '[1]'::vector::text").fetchone() == ("[1]",)
+    node.client.delete("/v1/apps/news-jobs")
+    wait_until("the database is dropped", lambda: not node.run("db", "postgres", "drop", "news", "--yes").status)
+    assert "cannot return to the built-in engine" in node.run("apps", "rollback", "news").err
+    assert database_of(node, "news") == "news-copy"
+
+
+@pytest.mark.soak
+def test_the_tables_of_a_removed_app_are_not_left_behind(node, deploy):
+    deploy("wiki", "database: true\n")
+    with session(node, "wiki") as old:
+        old.execute("CREATE TABLE pages (id int)")
+    node.client.delete("/v1/apps/wiki")
+    assert "db move wiki" in node.client.get(f"{PATH}/eligibility", app="wiki")["obstacle"]
+    assert "an earlier app of that name" in deploy("wiki", "database: {engine: postgres}\n", status=4)
+    assert "not a database of the managed" in deploy("wiki", "database: {engine: a}\nextensions: [vector]\n", status=2)
+
+
 def begin_blocked_move(node, app, writer):
     """Start a move that has stopped the app and waits for the writer's transaction."""
     writer.execute("BEGIN; INSERT INTO notes VALUES (2)")

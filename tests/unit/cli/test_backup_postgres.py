@@ -86,3 +86,17 @@ def test_an_older_mesh_is_not_asked_for_databases_and_cannot_take_them():
     assert (postgres.save(node, node.context), node.saved) == ({}, [])
     with pytest.raises(UpgradeNeeded, match="feature level 25"):
         postgres.check_level(node.context, {"postgres_servers": 1})
+
+
+@pytest.mark.parametrize(("name", "is_skipped"), [("shop", True), ("typo", False)])
+def test_a_skipped_database_is_left_empty_and_no_app_starts_on_it(name, is_skipped):
+    warnings = []
+    context = Context(None, Path(), str, warnings.append, skipped_databases=frozenset({name}))
+    entries = [Entry("postgres", kind, SHOP, io.BytesIO()) for kind in (postgres.DATABASE, postgres.DUMP)]
+    entries.append(Entry("apps", "release", {"app": {"name": "shop"}}, io.BytesIO()))
+
+    *loaded, release = postgres.without_skipped(iter(entries), context)
+
+    assert (postgres.DUMP not in [each.kind for each in loaded]) == is_skipped
+    assert release.header["app"].get("is_stopped", False) == is_skipped
+    assert ("all apps stopped" if is_skipped else "had no effect on typo") in warnings[0]

@@ -32,7 +32,6 @@ def test_a_release_keeps_its_engine_and_extensions(text):
         ("database: {engine: postgres, extensions: [dblink]}", "'dblink' is not available.*autoinc, bloom"),
         ("database: {engine: postgres, extensions: [pgvector]}", "write `vector`"),
         ("database: {engine: postgres, extensions: vector}", "extensions must be a list"),
-        ("database: {engine: neon, extensions: [vector]}", "extensions needs"),
         ("database: {extensions: [vector]}", "or postgres"),
         ("extensions: [vector]", "add that line"),
         ("extensions: [vector]\ndatabase: other", "the app.yaml of other"),

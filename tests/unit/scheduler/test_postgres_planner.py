@@ -59,7 +59,7 @@ def first_step(members, nodes, reports=None, hosts=None, server=None, patience=1
         ("abc", "abc", {"a": SILENT, "b": SILENT}, {}, None),
         # A promotion helps only if the new primary can get a standby.
         ("ab", "ab", {"a": SILENT}, {}, None),
-        ("ab", "ab", {"a": HUNG}, {}, (Step.PROMOTE, "b", 10)),
+        ("ab", "ab", {"a": HUNG}, {}, None),
         ("ab+c", "abc", {"a": SILENT, "c": STALLED}, {}, (Step.PROMOTE, "b", 10)),
         ("abc", "abc", {"b": STALLED}, {}, (Step.SWAP, "c", 5)),
         ("abc", "abc", {"b": BROKEN}, {}, (Step.REMOVE, "b", 0)),

@@ -12,7 +12,7 @@ from daemon.secrets.sealed_secrets import SealedSecrets
 from daemon.sql.replica_secrets import role_of
 from mesh.errors import DamagedError, MissingError
 from scheduler.manifest.manifest import DATABASE, bucket_secret
-from scheduler.shared_databases import check_removable
+from scheduler.shared_databases import check_removable, databases_in_use
 
 
 def describe_removal(services: Services, name: str) -> AppRemoved:
@@ -37,6 +37,8 @@ def describe_removal(services: Services, name: str) -> AppRemoved:
     }
     if (database := state.postgres.database_of(name)) is not None:
         effects["postgres_database"] = database.name
+    elif effects["database_role"] and (named := databases_in_use(state, name) & state.postgres.databases.keys()):
+        effects["postgres_database"] = min(named)
     preview: AppRemoved = {"name": name, "done": False, "effects": effects}
     if sites := site_documents(state, name):
         preview["sites"] = sites

@@ -41,6 +41,7 @@ def services_of(
         assignments={},
         outs={},
         volumes=SimpleNamespace(folders_on=lambda node_id: set()),
+        postgres=SimpleNamespace(server=None),
     )
     seen = {
         each.node_id: SimpleNamespace(
@@ -125,7 +126,7 @@ async def test_whoever_waits_is_told_each_change_until_nothing_is_left() -> None
         services.pulse.beat()
     assert [line["empty"] for line in told] == [False, True]
     assert told[0]["partitions"] == pytest.approx(COPIES * PARTITIONS / 5, rel=0.05)
-    assert _left_on(services, MEMBERS[4]) == told[-1]
+    assert (await _left_on(services, MEMBERS[4])) == told[-1]
 
 
 @pytest.mark.autojump
@@ -160,9 +161,9 @@ async def test_pieces_that_others_lack_hold_a_node_back_though_the_layout_does_n
 
 async def test_a_node_that_is_full_is_not_waited_for() -> None:
     services: Any = services_of(settled(MEMBERS[:3]), MEMBERS[:4])
-    assert _left_on(services, MEMBERS[2])["partitions"] == PARTITIONS
+    assert (await _left_on(services, MEMBERS[2]))["partitions"] == PARTITIONS
     services.ledger.state.layout.offers[MEMBERS[3].node_id] = SimpleNamespace(takes=False)
-    assert _left_on(services, MEMBERS[2])["empty"]
+    assert (await _left_on(services, MEMBERS[2]))["empty"]
 
 
 @pytest.mark.parametrize(("is_down", "replicas"), [(False, 1), (True, 0)])
@@ -170,4 +171,4 @@ async def test_a_replica_that_is_still_stopping_is_waited_for(is_down: bool, rep
     services = services_of(settled(MEMBERS[:4]), MEMBERS, away=MEMBERS[4:] if is_down else ())
     seen: Any = services.views.view()[MEMBERS[4].node_id]
     seen.record, seen.record_heard_at = SimpleNamespace(replicas=[SimpleNamespace(replica_id="web-1")]), 0.0
-    assert _left_on(services, MEMBERS[4])["replicas"] == replicas
+    assert (await _left_on(services, MEMBERS[4]))["replicas"] == replicas

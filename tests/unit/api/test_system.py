@@ -53,6 +53,7 @@ async def test_a_node_whose_copy_of_the_ledger_does_not_name_it_yet_can_be_stopp
         ledger=SimpleNamespace(
             state=SimpleNamespace(
                 volumes=SimpleNamespace(apps={}),
+                postgres=SimpleNamespace(server=None),
                 members={first.node_id: first},
                 active_members=lambda: {first.node_id: first},
             ),

@@ -60,7 +60,7 @@ FIELDS: dict[Any, tuple[str, dict[str, str]]] = {
         "app node volumes",
         {"repository epoch next_snapshot": DERIVED, "snapshots": HISTORY, "operation problem": NODES},
     ),
-    PostgresSnapshot: ("server databases", {"retired": NODES, "dead_archives unfinished": HISTORY}),
+    PostgresSnapshot: ("server databases", {"retired": NODES, "dead_archives unfinished unbound_apps": HISTORY}),
     Server: (
         "files settings",  # of the packages, only the major version
         {

@@ -44,6 +44,7 @@ class FakeLedger:
             hosted={},
             sleep=SimpleNamespace(nodes={}),
             volumes=SimpleNamespace(apps={}, outcomes=()),
+            postgres=SimpleNamespace(server=None, databases={}),
         )
 
     async def propose(self, entry: Entry, *, deadline: float) -> Committed:

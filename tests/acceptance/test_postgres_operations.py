@@ -116,7 +116,7 @@ def test_the_server_follows_a_mesh_from_one_node_to_three_and_back(folder):
         wait_for_copies(mesh, 2)
         assert "writes wait while either is down" in printed(first, "status")["guarantee"]
         assert "it has the only standby" in refused(first, "nodes", "remove", "n2")
-        assert "pauses writes" in refused(first, "db", "postgres", "switchover")
+        assert "makes the server unavailable" in refused(first, "db", "postgres", "switchover")
         assert printed(first, "switchover", "--yes")["text"] == "the primary is now on n2"
         writer.check(first)
         third = mesh.add()

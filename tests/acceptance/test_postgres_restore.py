@@ -106,6 +106,8 @@ def test_the_server_returns_from_the_archive_alone(folder):
     with postgres_cluster(folder, 1) as mesh:
         (node,) = mesh.nodes
         early = add_note(node, "early")
+        with connect(node) as session:
+            session.execute("SELECT pg_sleep(1)")  # the end of the window is rounded down to a second
         assert node.run("db", "postgres", "create", "dropped").status == 0
         add_note(node, "archived", fills_segment=True)
         wait_until("the WAL is archived", lambda: not waiting(node))

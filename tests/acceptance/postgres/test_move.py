@@ -173,12 +173,12 @@ def test_the_leader_starts_the_app_when_the_moving_node_freezes(mesh, node, depl
 
 @pytest.mark.soak
 def test_a_database_with_data_of_its_own_is_never_replaced(node, deploy):
-    deploy("taken", "database: true\n")
-    run(node, "db", "postgres", "create", "taken")
-    run(node, "db", "query", "--database", "taken", "CREATE TABLE mine AS SELECT 1 AS n")
-    assert "already has data" in run(node, "db", "move", "taken", "--to", "postgres", "--yes", status=1)
-    assert "keeps its contents" in run(node, "db", "move", "taken", "--to", "postgres", "--yes", "--empty")
-    with session(node, "taken") as new:
+    deploy("filled", "database: true\n")
+    run(node, "db", "postgres", "create", "filled")
+    run(node, "db", "query", "--database", "filled", "CREATE TABLE mine AS SELECT 1 AS n")
+    assert "already has data" in run(node, "db", "move", "filled", "--to", "postgres", "--yes", status=1)
+    assert "keeps its contents" in run(node, "db", "move", "filled", "--to", "postgres", "--yes", "--empty")
+    with session(node, "filled") as new:
         assert new.execute("SELECT n FROM mine").fetchall() == [(1,)]
 
 

@@ -13,11 +13,13 @@ from daemon.documents.postgres_databases import (
     PostgresDatabaseDropped,
     PostgresDatabases,
 )
+from daemon.sql.replica_secrets import role_of
 from daemon.web.validation import schema
-from mesh.errors import FreecloudError
+from mesh.errors import FreecloudError, RefusedError
 from scheduler.shared_databases import apps_on_database
 
 CREATE = schema(("name",), name="string", extensions="string[]")
+COUNT_S = 30.0
 PATH = "/v1/db/postgres/databases"
 
 
@@ -45,12 +47,27 @@ async def drop(call: Call) -> PostgresDatabaseDropped:
     from daemon.postgres.databases import check_droppable, drop_database
 
     name, node = call.path("name"), call.services.postgres.node
-    if call.is_set("dry_run"):
-        await node.context.read_barrier()
-        check_droppable(node.context, name)
-    else:
+    await node.context.read_barrier()
+    check_droppable(node.context, name)
+    await _check_no_old_tables(call.services, name)
+    if not call.is_set("dry_run"):
         await drop_database(node, call.services.instances, name)
     return {"name": name, "done": not call.is_set("dry_run")}
+
+
+async def _check_no_old_tables(services: Services, name: str) -> None:
+    """Keep a moved app's binding while its old tables exist, because a backup has no other record of the move."""
+    state = services.ledger.state
+    app = state.postgres.databases[name].app if name in state.postgres.databases else ""
+    if app in state.apps and await services.app_databases.count_tables(
+        app, deadline=change_deadline(services, COUNT_S)
+    ):
+        raise RefusedError(
+            f"cannot drop {name}",
+            why=f"the built-in engine still has the tables that {app} used before",
+            hint=f"delete them first with `freecloud db query 'DROP SCHEMA {role_of(app)} CASCADE'`",
+            code="postgres.in-use",
+        )
 
 
 async def _sizes(services: Services) -> tuple[dict[str, int], list[str]]:

@@ -112,7 +112,10 @@ def test_a_moved_app_never_returns_to_its_old_tables_by_way_of_a_copy(node, depl
     with session(node, "news") as copy:
         assert copy.execute("SELECT '[1]'::vector::text").fetchone() == ("[1]",)
     node.client.delete("/v1/apps/news-jobs")
-    wait_until("the database is dropped", lambda: not node.run("db", "postgres", "drop", "news", "--yes").status)
+    drop = ("db", "postgres", "drop", "news", "--yes")
+    wait_until("only the old tables are in the way", lambda: "DROP SCHEMA app_news" in node.run(*drop).err)
+    run(node, "db", "query", "DROP SCHEMA app_news CASCADE")
+    run(node, *drop)
     assert "cannot return to the built-in engine" in node.run("apps", "rollback", "news").err
     assert database_of(node, "news") == "news-copy"
 

@@ -42,7 +42,7 @@ def require(name: str, version: str = "") -> AvailableExtension:
             "0A000",
             f'extension "{name}" is not available',
             detail=f"The available extensions are {', '.join(KNOWN)}.",
-            hint=POSTGRES_HINT,
+            hint=f"{POSTGRES_HINT} For extensions that it lacks too, attach a server with `freecloud db attach`.",
         )
     if version not in ("", found.version):
         what = f'extension "{name}" has no installation script nor update path for version "{version}"'

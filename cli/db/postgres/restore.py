@@ -10,7 +10,7 @@ from cli.db.postgres import server
 from cli.options import verb
 from mesh.errors import UsageError
 
-EXAMPLE = "freecloud db postgres restore shop --at '10m ago' --as shop_before"
+EXAMPLE = "freecloud db postgres restore shop --at '1h ago' --as old"
 
 
 def configure(place: Any) -> None:

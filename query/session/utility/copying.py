@@ -14,7 +14,7 @@ from query.catalog.definitions import Sequence as SequenceObject
 from query.catalog.privileges import require
 from query.copying.options import FORCED, CopyOptions, read_options
 from query.copying.transfer import ROWS_IN, CopyingIn, CopyingOut, FromClient, ToClient
-from query.errors import SqlError, unsupported
+from query.errors import SqlError, Unsupported, unsupported
 from query.execution.writing.constraints import ConstraintChecker
 from query.execution.writing.deferred_constraints import Reference
 from query.parse import command_tree as commands
@@ -47,8 +47,8 @@ SHARDED_TOGETHER, SHARDED_PARAMETERS_MAX = (512, *INSERTED_TOGETHER), 16_000
 async def copy(session: SqlSession, statement: commands.Copy) -> Execution:
     """Start a COPY from or to the client."""
     if statement.file or statement.is_program:
-        what = "COPY to or from a server file or an external program"
-        raise unsupported(what, position=statement.at + 1)
+        what = "COPY to or from a server file or an external program is not supported"
+        raise Unsupported("0A000", what, position=statement.at + 1)  # no hint: the managed PostgreSQL refuses it too
     state = session.state
     options = read_options(statement.options, is_from=statement.is_from, places=statement.places)
     if statement.query is not None:

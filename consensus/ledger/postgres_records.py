@@ -24,7 +24,7 @@ Settings = tuple[tuple[str, int], ...]
 
 
 class Origin(Enum):
-    """Where the primary gets its data directory."""
+    """The source of the primary's data directory."""
 
     EXISTING = "existing"  # it has one; a missing directory is an error
     EMPTY = "empty"  # from initdb

@@ -1,4 +1,4 @@
-"""What the nodes report about their PostgreSQL members, and what the cluster state asks of each member."""
+"""The nodes' reports about their PostgreSQL members, and each member's place in the chain."""
 
 from __future__ import annotations
 

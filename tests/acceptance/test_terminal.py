@@ -178,7 +178,7 @@ def test_every_help_has_an_example_that_parses_and_fits_60_columns(words: tuple[
     example = lines[lines.index("example:") + 1].strip()
     assert "freecloud" in example
     for part in example.split("|"):
-        typed = re.sub(r'^\w+ "\$\(|\)".*$|[<>].*$', "", part.strip()).split()
+        typed = re.findall(r"'[^']*'|\S+", re.sub(r'^\w+ "\$\(|\)".*$|[<>].*$', "", part.strip()))
         typed = typed[typed.index("freecloud") :]
         assert words[0] in typed or example.startswith("freecloud invite |"), example
         parser = max(

@@ -42,6 +42,9 @@ MIRROR_VARIABLE = "FREECLOUD_PACKAGE_MIRROR"
 def configure(parser: argparse.ArgumentParser, name: str) -> None:
     if name == "join":
         parser.add_argument("token", metavar="TOKEN", help='token from `freecloud invite`, or "-" for stdin')
+        parser.add_argument(
+            "--part-time", action="store_true", help="this machine sleeps or is often off, so nothing may wait for it"
+        )
     parser.add_argument(
         "--home", metavar="DIR", help="state directory (env: FREECLOUD_HOME; default: ~/.local/share/freecloud)"
     )
@@ -185,6 +188,8 @@ def _daemon_arguments(options: argparse.Namespace) -> list[str]:
         given["labels"] = ",".join(options.labels)
     if options.unsandboxed:
         given["unsandboxed"] = "true"
+    if getattr(options, "part_time", False):
+        given["part_time"] = "true"
     return [f"--{name}={value}" for name, value in given.items()]
 
 

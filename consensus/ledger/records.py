@@ -18,6 +18,9 @@ Labels = tuple[tuple[str, str], ...]
 UNTIL_RESTARTED = 2**53 - 1
 """The `away_until_ms` of a member that was drained only to be stopped, and is expected back."""
 
+PART_TIME_LEVEL = 26
+"""The feature level from which a trusted member may be part-time."""
+
 
 class MemberStatus(Enum):
     ACTIVE = "active"
@@ -42,7 +45,7 @@ class Member:
     certificate: bytes  # DER, self-signed; exactly this one is accepted on a link
     trusted: bool
     may_invite: bool
-    may_vote: bool  # trusted, durable disk, neither metered nor sleeping
+    may_vote: bool  # False for an untrusted or part-time node
     zone: str
     provider: str
     labels: Labels
@@ -54,6 +57,16 @@ class Member:
     feature_level: int
     away_until_ms: int  # 0, or `UNTIL_RESTARTED` if `freecloud down` drained it
     relearn: bool  # it lost its log: its votes do not count, and it must rejoin as a learner
+
+    @property
+    def is_part_time(self) -> bool:
+        """Whether this trusted node may be off at any time. It keeps extra copies, and nothing waits for it."""
+        return self.trusted and not self.may_vote
+
+    @property
+    def is_always_on(self) -> bool:
+        """Whether the mesh relies on this node for votes and for the copies that a write needs."""
+        return self.trusted and self.may_vote
 
 
 @dataclass(frozen=True, slots=True)

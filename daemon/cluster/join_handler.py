@@ -10,7 +10,8 @@ import trio
 
 from consensus.ledger.ledger import Ledger
 from consensus.ledger.ledger_entries import AddInvite, Admit
-from consensus.ledger.records import BootMark, Member, MemberStatus
+from consensus.ledger.records import PART_TIME_LEVEL, BootMark, Member, MemberStatus
+from daemon.cluster.level_check import require_level
 from daemon.cluster.membership import WELCOME, Welcome, own_shares, told_to_guests
 from daemon.config.addresses import addresses_at_level
 from daemon.secrets.keys import KeyHolder
@@ -83,6 +84,8 @@ class JoinHandler:
         member = member_of(replace(request.profile, addresses=addresses), request.node_id)
         invite = state.invites.get(request.token_id)
         is_trusted = invite is not None and invite.trusted
+        if is_trusted and not member.may_vote and member.node_id not in state.members:
+            require_level(state, PART_TIME_LEVEL, "cannot join as a part-time node")
         shares = self._keys.shares_for(state.keys, member.public_key, member.node_id) if is_trusted else ()
         committed = await self._ledger.propose(Admit(request.token_id, member, shares), deadline=deadline)
         with trio.fail_after(max(0.0, deadline - trio.current_time())):

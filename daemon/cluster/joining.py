@@ -171,7 +171,7 @@ def profile_of(config: Config, identity: Identity, boot: BootMark, mesh_address:
         provider=config.provider,
         labels=config.labels,
         addresses=own_addresses(config, mesh_address),
-        may_vote=True,
+        may_vote=not config.part_time,
         store_id=boot.store_id,
         boot_counter=boot.counter,
         boot_nonce=boot.nonce,

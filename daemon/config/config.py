@@ -57,6 +57,7 @@ SETTINGS = (
     "s3",
     "sandbox",
     "unsandboxed",
+    "part_time",
     "labels",
     *DOMAIN_SETTINGS,
     *API_SETTINGS,
@@ -91,6 +92,7 @@ class Config:
     s3: str | None = None
     sandbox: str = "auto"
     unsandboxed: bool = False
+    part_time: bool = False  # used only to join; afterwards the cluster state has the role
     trusted_proxies: tuple[ipaddress.IPv4Network | ipaddress.IPv6Network, ...] = ()
     domains: DomainSettings = field(default_factory=DomainSettings)
     api: ApiSettings = field(default_factory=ApiSettings)
@@ -151,7 +153,8 @@ def load_config(flags: Mapping[str, object], environment: Mapping[str, str]) -> 
         sql=_address("sql", setting("sql")),
         s3=_address("s3", setting("s3")),
         sandbox=_one_of("sandbox", setting("sandbox"), SANDBOXES),
-        unsandboxed=_truth(setting("unsandboxed")),
+        unsandboxed=_truth("unsandboxed", setting("unsandboxed")),
+        part_time=_truth("part_time", setting("part_time")),
         trusted_proxies=_networks("trusted_proxies", network.trusted_proxies),
         domains=load_domain_settings(root, flags, environment, toml, _address),
         api=load_api_settings(root, flags, environment, toml),
@@ -320,14 +323,14 @@ def _one_of(setting: str, value: object, known: tuple[str, ...]) -> str:
     return text
 
 
-def _truth(value: object) -> bool:
+def _truth(name: str, value: object) -> bool:
     if isinstance(value, bool) or value is None:
         return bool(value)
     if str(value).lower() in ("1", "true", "yes", "on"):
         return True
     if str(value).lower() in ("", "0", "false", "no", "off"):
         return False
-    raise UsageError(f"unsandboxed must be true or false, not {value!r}")
+    raise UsageError(f"{name} must be true or false, not {value!r}")
 
 
 def _number(value: object) -> int | None:

@@ -59,6 +59,7 @@ from consensus.ledger.ledger_runs import Runs
 from consensus.ledger.ledger_services import ServicesState
 from consensus.ledger.ledger_sites import SitesState
 from consensus.ledger.ledger_sleep import SleepState
+from consensus.ledger.ledger_standalone import StandaloneState
 from consensus.ledger.ledger_vault import VaultState
 from consensus.ledger.ledger_volumes import VolumesState
 from consensus.ledger.records import (
@@ -114,6 +115,7 @@ class LedgerState:
         self.sites = SitesState(lambda: self._facts)
         self.sleep = SleepState(lambda: self._facts, self.hosted)
         self.services = ServicesState(lambda: self._facts, self.hosted_part)
+        self.standalone = StandaloneState(lambda: self._facts, self.hosted)
         self.vault = VaultState(lambda: self._facts)
         self.volumes = VolumesState(lambda: self._facts)
         own: tuple[Part, ...] = (
@@ -127,6 +129,7 @@ class LedgerState:
             self.vault,
             self.services,
             self.sleep,
+            self.standalone,
             self.sites,
             self.packages,
             self.ports,
@@ -314,6 +317,7 @@ class LedgerState:
             self.ports.prune()
         elif isinstance(entry, RemoveMember) and is_done(result):
             self.hosted_part.forget(entry.node_id)
+            self.standalone.forget(entry.node_id)
             self.volumes.forget(entry.node_id)
             self.postgres.forget(entry.node_id)
         return result

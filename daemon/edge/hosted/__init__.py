@@ -2,6 +2,7 @@
 
 IDENTITY = "FREECLOUD_IDENTITY"
 MEMBERS = "FREECLOUD_MEMBERS"
+STANDALONE = "FREECLOUD_STANDALONE"
 
 LIST_FILE = "hosted-members"
 """In a hosted node's state directory: the value of FREECLOUD_MEMBERS at its latest start."""

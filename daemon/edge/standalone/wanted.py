@@ -1,0 +1,38 @@
+"""Derives from the cluster state what a standalone node's folder should hold. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import field
+
+from blake3 import blake3
+
+from consensus.ledger.ledger_packages import PackageLock
+from consensus.ledger.ledger_state import LedgerState
+from daemon.apps.packages.locks import key_prefix
+from daemon.edge.untrusted.order_contents import orders_for
+from daemon.edge.untrusted.orders import ORDERS
+from mesh.dataclass import dataclass
+from mesh.names import NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """A node's current orders, and what it needs to follow them."""
+
+    digest: bytes  # of the orders and the locks
+    orders: bytes = field(repr=False)  # encoded
+    locks: tuple[PackageLock, ...]
+    sources: frozenset[str]
+    replicas: dict[int, str]  # the app of each, by assignment index
+
+
+def wanted_for(state: LedgerState, node_id: NodeId, decrypt: Callable[[str], bytes]) -> Wanted:
+    """Return what a node's folder should hold. Raises like `orders_for`."""
+    orders = orders_for(state, node_id, decrypt)
+    encoded = ORDERS.encode_oldest(orders)
+    prefixes = {key_prefix(plan.packages) for plan in orders.replicas if plan.packages}
+    locks = tuple(lock for key, lock in sorted(state.packages.locks.items()) if key.partition(" ")[0] in prefixes)
+    digest = blake3(encoded + "\n".join(lock.key for lock in locks).encode()).digest()
+    sources = frozenset(plan.bundle for plan in orders.replicas)
+    return Wanted(digest, encoded, locks, sources, {plan.assignment_index: plan.app for plan in orders.replicas})

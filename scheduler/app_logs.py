@@ -6,9 +6,10 @@ the app is queried. An unreachable node is reported rather than skipped.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Container, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -43,6 +44,9 @@ and inotify would cost every daemon a descriptor and a foreign-function library 
 
 CATCH_UP_EVERY_S = 0.03
 """The pause after a large read. It lets a follower keep up with an app that writes at its limit of 1 MiB a second."""
+
+OPTIONAL_S = 0.5
+"""The time in which a node that is not waited for must begin its answer."""
 
 RESUME_EVERY_S = 1.0
 CURSORS_MAX = 1024
@@ -105,7 +109,13 @@ class AppLogs:
 
     @asynccontextmanager
     async def gather(
-        self, request: LogsRequest, nodes: Iterable[NodeId], *, deadline: float, resume: bool = False
+        self,
+        request: LogsRequest,
+        nodes: Iterable[NodeId],
+        *,
+        deadline: float,
+        resume: bool = False,
+        optional: Container[NodeId] = (),
     ) -> AsyncIterator[trio.MemoryReceiveChannel[NodeLogs]]:
         """Every node's lines as they come, in order within a replica; merging by time is the reader's.
 
@@ -116,12 +126,13 @@ class AppLogs:
             nodes: Whom to ask, this node included.
             deadline: For everything; inf to follow until the caller has enough.
             resume: Follow a node again after its link was lost, beginning with the lines that were missed.
+            optional: The nodes that are not waited for, and whose absence is not reported.
         """
         send, receive = trio.open_memory_channel[NodeLogs](QUEUE_PIECES_MAX)
         with receive:  # closed last, because a task that is still sending would fail on a closed channel
             async with trio.open_nursery() as nursery:
                 for node_id in nodes:
-                    nursery.start_soon(self._ask, node_id, request, deadline, resume, send.clone())
+                    nursery.start_soon(self._ask, node_id, request, deadline, resume, node_id in optional, send.clone())
                 send.close()
                 yield receive
                 nursery.cancel_scope.cancel()
@@ -132,6 +143,7 @@ class AppLogs:
         request: LogsRequest,
         deadline: float,
         resume: bool,
+        is_optional: bool,
         send: trio.MemorySendChannel[NodeLogs],
     ) -> None:
         cursors: dict[str, Cursor] = {}
@@ -140,14 +152,16 @@ class AppLogs:
             while True:
                 check = LogCheck(node_id, request)
                 try:
-                    async with self._peers.stream(node_id, APP_LOGS, request, deadline=deadline) as answers:
-                        async for lines in answers:
-                            is_reported = False
-                            if self._accepts(node_id, check, lines):
-                                await send.send(NodeLogs(node_id, _unseen(lines, cursors) if resume else lines, None))
+                    with trio.move_on_after(OPTIONAL_S if is_optional and not request.follow else inf) as patience:
+                        async with self._peers.stream(node_id, APP_LOGS, request, deadline=deadline) as answers:
+                            async for lines in answers:
+                                is_reported, patience.deadline = False, inf
+                                if self._accepts(node_id, check, lines):
+                                    new = _unseen(lines, cursors) if resume else lines
+                                    await send.send(NodeLogs(node_id, new, None))
                     return
                 except FreecloudError as error:
-                    if not is_reported:
+                    if not is_reported and not (is_optional and error.kind is Kind.UNAVAILABLE):
                         await send.send(NodeLogs(node_id, None, printable_error(error)))
                     if not resume or error.kind is not Kind.UNAVAILABLE or node_id not in self._peers.members():
                         return

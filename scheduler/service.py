@@ -1,12 +1,13 @@
 """The user's operations on apps: deploy, scale, roll back, remove, plan and explain. Changes become Raft proposals.
 
 An app's source is stored on two nodes before its release is proposed. If no second node stores it in time, the deploy
-continues with a warning, which is shown until `settle_debts` has made the missing copy.
+continues with a warning, which is shown until `settle_debts` has made the missing copy. Part-time nodes do not count
+as copies; they fetch their own (`scheduler.bundles.mirror`).
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -24,7 +25,7 @@ from consensus.proposals.refusal_texts import error_of
 from gossip.members import MemberState
 from gossip.view import MemberView
 from mesh.dataclass import dataclass
-from mesh.errors import ConflictError, MissingError, RefusedError, UpgradeNeeded, UsageError
+from mesh.errors import ConflictError, MissingError, RefusedError, UnavailableError, UpgradeNeeded, UsageError
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
 from scheduler.bundles.retention import needed_bundles
@@ -49,6 +50,7 @@ from scheduler.planning.spread import crowded
 from scheduler.shared_databases import check_binding, check_removable, check_shared_database
 
 if TYPE_CHECKING:
+    from scheduler.bundles.mirror import SourceMirror
     from scheduler.manifest.drafts import Draft
 
 COPIES = 2
@@ -111,6 +113,7 @@ class Scheduler:
         self._store = store
         self._exchange = exchange
         self._now_ms = now_ms
+        self._mirror: SourceMirror | None = None
 
     # --- changing ---------------------------------------------------------------------------------------------
 
@@ -130,6 +133,7 @@ class Scheduler:
             UsageError, ExhaustedError: The source is nothing that a node could unpack.
             MissingError: The source is not here, or a secret that it names is not set.
             ConflictError: The app was changed meanwhile. With the code `OUTDATED_DRAFT`, a new draft can succeed.
+            UnavailableError: This node is part-time, and no always-on node took the source.
             NoQuorumError, OutcomeUnknown: As `Ledger.propose`.
         """
         draft = await self.draft(wanted, deadline=deadline) if isinstance(wanted, str) else wanted
@@ -147,13 +151,27 @@ class Scheduler:
             raise UsageError(
                 f"install file {manifest.install} not found in the source", hint="check `install` in app.yaml"
             )
-        others = await self._exchange.push(
-            bundle, self._candidates(), COPIES - 1, deadline=min(deadline, trio.current_time() + PUSH_S)
-        )
-        holders = (self._me, *others)
-        debts = () if len(holders) >= COPIES else (self._debt_text(),)
+        holders = await self.copy_source(bundle, deadline=min(deadline, trio.current_time() + PUSH_S))
+        debts = tuple(filter(None, [self._source_debt(holders)]))
         number, notice = await self._put_release(replace(draft, manifest=manifest), bundle, holders, deadline)
         return Deployed(manifest.name, number, holders, debts, (notice,) if notice else ())
+
+    async def copy_source(self, bundle: str, *, deadline: float) -> tuple[NodeId, ...]:
+        """Copy a source from this node until two always-on nodes have it, if they can. Return the nodes that have it.
+
+        Raises:
+            UnavailableError: This node is part-time, and no always-on node took the source.
+        """
+        is_part_time = self.is_part_time()
+        count = COPIES if is_part_time else COPIES - 1
+        others = await self._exchange.push(bundle, self._candidates(), count, deadline=deadline)
+        if is_part_time and not others:
+            raise UnavailableError(
+                "cannot copy the source to an always-on node",
+                why="none stored it in time, and this node is part-time",
+                hint="check the always-on nodes and their disks with `freecloud status`, and try again",
+            )
+        return self._me, *others
 
     async def draft(self, manifest_text: str, unedited: str | None = None, *, deadline: float | None) -> Draft:
         """Combine an app.yaml with the app's stored settings. Without a deadline, they may be out of date."""
@@ -182,8 +200,28 @@ class Scheduler:
 
     async def fetch_source(self, bundle: str, *, deadline: float) -> None:
         """Copy a release's source to this node, unless it is here."""
-        holders = holders_first(self._me, bundle, self._ledger.state.releases, self._sights())
-        await self._exchange.ensure(bundle, holders, deadline=deadline)
+        await self._exchange.ensure(bundle, self.holders(bundle), deadline=deadline)
+
+    def holders(self, bundle: str) -> list[NodeId]:
+        """List the trusted nodes to ask for a source, best first."""
+        state = self._ledger.state
+        views = {node: view for node, view in self._sights().items() if node in state.members}
+        trusted = {node: view for node, view in views.items() if state.members[node].trusted}
+        part_time = {node for node, member in state.members.items() if member.is_part_time}
+        return holders_first(self._me, bundle, state.releases, trusted, part_time)
+
+    async def mirror_sources(self, wait: Callable[[float], Awaitable[None]]) -> None:
+        """Keep a copy of every release's source whenever this node is part-time, until cancelled."""
+        while True:
+            while not self.is_part_time():
+                await wait(inf)
+            from scheduler.bundles.mirror import SourceMirror
+
+            self._mirror = SourceMirror(
+                self._ledger, self._store, self._exchange, always_on=self._candidates, holds=self._holds
+            )
+            await self._mirror.run(self.is_part_time, wait)
+            self._mirror = None
 
     async def switch(self, app: str, *, stop: bool, deadline: float) -> bool:
         """Stop an app, or start it again. Return false if it was in that state already."""
@@ -343,6 +381,14 @@ class Scheduler:
         troubled = [one.replica_id for one in placed if condition_of(view, one) in (Condition.BAD, Condition.FAILED)]
         return Explanation(app, tuple(lines), tuple(troubled))
 
+    def is_part_time(self) -> bool:
+        member = self._ledger.state.members.get(self._me)
+        return member is not None and member.is_part_time
+
+    def warnings(self) -> list[str]:
+        """Report a source that this part-time node cannot copy."""
+        return [warning] if self._mirror is not None and (warning := self._mirror.warning()) else []
+
     def manifest_of(self, app: str) -> Manifest:
         """Return the manifest of an app's current release."""
         return self._manifest(self._app(app))
@@ -366,8 +412,7 @@ class Scheduler:
         known = self._app(app)
         release = self._ledger.state.releases[app, known.current]
         holders = [node for node in self._alive() if self._holds(node, release.bundle)]
-        source = "" if len(holders) >= COPIES else self._debt_text()
-        return tuple(debt for debt in (source, self.crowded(app)) if debt)
+        return tuple(debt for debt in (self._source_debt(holders), self.crowded(app)) if debt)
 
     def crowded(self, app: str) -> str:
         """That all its replicas run on one node, though others could have some; "" if it isn't so."""
@@ -448,12 +493,13 @@ class Scheduler:
         return 1 + max((number for name, number in self._ledger.state.releases if name == app), default=0)
 
     def _alive(self) -> list[NodeId]:
+        """List the always-on nodes that are alive."""
         members = self._ledger.state.active_members()
         views = self._sights()
         return [
             node_id
             for node_id, member in sorted(members.items())
-            if member.trusted
+            if member.is_always_on
             and (node_id == self._me or (node_id in views and views[node_id].state is MemberState.ALIVE))
         ]
 
@@ -482,8 +528,8 @@ class Scheduler:
         Beyond the second copy the first holder by name alone sees to it, or all would at once.
         """
         state, alive = self._ledger.state, self._alive()
-        trusted = sum(member.trusted for member in state.active_members().values())
-        wanted = min(COPIES_OF_FIVE if trusted >= FIVE else COPIES, len(alive))
+        always_on = sum(member.is_always_on for member in state.active_members().values())
+        wanted = min(COPIES_OF_FIVE if always_on >= FIVE else COPIES, len(alive))
         needed = needed_bundles(state.apps, state.releases)
         lonely = []
         for bundle in sorted(bundle for bundle in needed if self._store.has(bundle)):
@@ -492,15 +538,30 @@ class Scheduler:
                 lonely.append(bundle)
         return lonely
 
-    def _debt_text(self) -> str:
-        return "the source is stored on only one node; it will be copied as soon as another node is available"
+    def _source_debt(self, holders: Sequence[NodeId]) -> str:
+        """Warn of a source that too few always-on nodes have. If there is only one, a part-time node is the second."""
+        members = self._ledger.state.active_members()
+        always_on = {node for node, member in members.items() if member.is_always_on}
+        has_part_time = any(member.is_part_time for member in members.values())
+        count = len(always_on.intersection(holders))
+        if count >= (min(COPIES, len(always_on)) if has_part_time else COPIES):
+            return ""
+        if has_part_time and not count:
+            return "no running always-on node has the source; it will be copied as soon as a node that has it is up"
+        kind = "always-on node" if has_part_time else "node"
+        return f"the source is stored on only one {kind}; it will be copied as soon as another node is available"
 
 
 def holders_first(
-    me: NodeId, bundle: str, releases: Mapping[tuple[str, int], Release], views: Mapping[NodeId, MemberView]
+    me: NodeId,
+    bundle: str,
+    releases: Mapping[tuple[str, int], Release],
+    views: Mapping[NodeId, MemberView],
+    part_time: Container[NodeId] = (),
 ) -> list[NodeId]:
     """Who may give this bundle: those who say so now, then those who had it when it was deployed, then whoever lives:
-    a record tells of so many bundles only. Those who are not known to live come last: each may cost a wait."""
+    a record tells of so many bundles only. Part-time nodes and those that are not known to live come last, because each
+    may cost a wait."""
     saying = [
         node_id
         for node_id, view in sorted(views.items())
@@ -509,7 +570,7 @@ def holders_first(
     had = [node_id for release in releases.values() if release.bundle == bundle for node_id in release.holders]
     living = [node_id for node_id, view in sorted(views.items()) if view.state is MemberState.ALIVE]
     others = [node_id for node_id in dict.fromkeys((*saying, *had, *living)) if node_id != me]
-    return sorted(others, key=lambda node_id: node_id not in living)
+    return sorted(others, key=lambda node_id: (node_id not in living, node_id in part_time))
 
 
 def parse_manifest(text: str) -> Manifest:

@@ -105,11 +105,11 @@ async def _open_resources(context: RestoreContext, manifest: Manifest) -> list[s
 
 
 async def _copy_source(context: RestoreContext, bundle: str) -> tuple[NodeId, ...]:
-    """Store the source on a second node if there is one, and return the nodes that have it."""
+    """Store the source on another always-on node if there is one, and return the nodes that have it."""
     if not context.bundles.has(bundle):
         return ()
     me, members = context.core.identity.node_id, context.core.ledger.state.active_members()
-    others = [each for each, member in sorted(members.items()) if member.trusted and each != me]
+    others = [each for each, member in sorted(members.items()) if member.is_always_on and each != me]
     alive = [each for each in others if observed(context.core, each).state == "alive"]
     alive.sort(key=lambda each: members[each].zone == members[me].zone)
     return me, *await context.bundle_exchange.push(bundle, alive, COPIES - 1, deadline=deadline_in(PUSH_S))

@@ -167,6 +167,7 @@ def trusted_peers(members: dict[NodeId, Member], voters: frozenset[NodeId]) -> l
             voter=member.node_id in voters,
             boot_nonce=member.boot.nonce,
             may_sleep=not member.trusted and SLEEPS_LABEL in member.labels,
+            is_part_time=member.is_part_time,
         )
         for member in members.values()
     ]

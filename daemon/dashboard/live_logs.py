@@ -7,7 +7,7 @@ from math import inf
 
 import trio
 
-from daemon.api.apps.app_logs import LOG_LINES_MAX, log_nodes
+from daemon.api.apps.app_logs import LOG_LINES_MAX, log_nodes, optional_log_nodes
 from daemon.api.services import Services
 from daemon.api.views import by_name
 from daemon.base.clock import wall_ms, when
@@ -51,7 +51,7 @@ class _Follower:
         self._readers: dict[NodeId, trio.CancelScope] = {}
         self._cursors: defaultdict[NodeId, dict[str, Cursor]] = defaultdict(dict)
         self._failing: set[NodeId] = set()
-        self._awaited = set(log_nodes(services, request.app))
+        self._awaited = set(log_nodes(services, request.app)) - optional_log_nodes(services, request.app)
         self._tail_wait = trio.move_on_after(TAIL_SILENT_S_MAX)
         self._received = trio.lowlevel.ParkingLot()
 
@@ -83,7 +83,8 @@ class _Follower:
         for cursor in self._cursors[node_id].values():
             cursor.rewind()
         since_ms = self._buffer.tail_start_ms
-        async with self._services.logs.gather(request, [node_id], deadline=inf) as pieces:
+        optional = optional_log_nodes(self._services, request.app)
+        async with self._services.logs.gather(request, [node_id], deadline=inf, optional=optional) as pieces:
             async for piece in pieces:
                 if node_id in self._awaited:
                     self._tail_wait.relative_deadline = TAIL_SILENT_S_MAX

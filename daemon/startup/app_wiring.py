@@ -87,7 +87,7 @@ from scheduler.leader import SchedulerLeader
 from scheduler.manifest.manifest import SERVICES_LEVEL
 from scheduler.runtimes.process import ProcessRuntime
 from scheduler.runtimes.refusing import RefusingRuntime, no_rung
-from scheduler.service import Scheduler, holders_first
+from scheduler.service import Scheduler
 from scheduler.services.connector import ServiceConnector
 from scheduler.services.shim_server import ShimServer
 from scheduler.services.tunnels import ServiceTunnels
@@ -174,6 +174,7 @@ class AppServices:
         views, wait, note = self._mesh.views.view, self._mesh.pulse.reader(), self._mesh.events.add
         tasks.start("replica events", partial(watch_replicas, views, wait, note))
         nursery.start_soon(self._scheduler.settle_debts, self._mesh.pulse.reader())
+        tasks.start("source mirror", partial(self._scheduler.mirror_sources, self._mesh.pulse.reader()))
 
     async def _start_ingress(self, nursery: trio.Nursery) -> None:
         if self._ingress_runs:
@@ -368,7 +369,7 @@ class AppServices:
         self._ingress.set_routes(routes)
 
     def _holders(self, bundle: str) -> list[NodeId]:
-        return holders_first(self._me, bundle, self._mesh.ledger.state.releases, self._mesh.gossip.view())
+        return self._scheduler.holders(bundle)
 
     def _living(self) -> frozenset[str]:
         return frozenset(report.replica_id for report in self._runner.reports())

@@ -8,7 +8,7 @@ certificate must be in the trust store at the handshake and for as long as the l
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, aclosing, asynccontextmanager
 
 import trio
@@ -222,6 +222,15 @@ class Peers:
         """Return the peers that have an open link."""
         return self._links.linked()
 
+    def nearest(self) -> list[NodeId]:
+        """List the linked peers by round-trip time. Part-time nodes come last, because they may be suspended."""
+        return sorted(self.linked(), key=lambda node_id: (self._is_part_time(node_id), self.rtt_s(node_id)))
+
+    def dependable(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Leave out the part-time nodes, unless there are no others."""
+        nodes = sorted(nodes)
+        return [node_id for node_id in nodes if not self._is_part_time(node_id)] or nodes
+
     def link_to(self, node_id: NodeId) -> Link | None:
         """Return the open link to a peer, or None if there is none or the peer is untrusted.
 
@@ -385,6 +394,10 @@ class Peers:
                 return await tunnel_on(link, kind, header, deadline)
             except LinkWentAway:
                 continue
+
+    def _is_part_time(self, node_id: NodeId) -> bool:
+        peer = self._trust.get(node_id)
+        return peer is not None and peer.is_part_time
 
     def _is_guest(self, node_id: NodeId) -> bool:
         peer = self._trust.get(node_id)

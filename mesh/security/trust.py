@@ -24,6 +24,7 @@ class TrustedPeer:
     voter: bool
     boot_nonce: bytes = b""  # identifies the boot that the cluster state records for this node
     may_sleep: bool = False  # it is not dialled until `Peers.set_paused` allows that
+    is_part_time: bool = False  # it may be suspended at any moment, with its links left open
 
 
 ROLES_OF_STRANGERS = (Role.ANYONE,)

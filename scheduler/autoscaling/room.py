@@ -14,7 +14,7 @@ from scheduler.planning.eviction import Evictor
 from scheduler.planning.filters import PlacementRequest
 from scheduler.planning.model import ClusterView, Condition, condition_of
 from scheduler.planning.one_offs import is_held
-from scheduler.planning.rebalancing import landscape_of
+from scheduler.planning.placement import landscape_of
 
 
 def replicas_for_rollout(view: ClusterView, app: App, manifest: Manifest, assignments: Sequence[Assignment]) -> int:

@@ -176,6 +176,12 @@ class BundleExchange(BundleFetcher):
             async for piece in pieces:
                 yield piece
 
+    async def keep(self, bundle: str, holders: Sequence[NodeId], *, deadline: float) -> None:
+        """Like `ensure`, for a copy that no replica here needs. A node whose disk is nearly full refuses it."""
+        if not self._store.has(bundle):
+            self._check_copy()
+        await self.ensure(bundle, holders, deadline=deadline)
+
     async def push(
         self, bundle: str, candidates: Sequence[NodeId], count: int, *, deadline: float
     ) -> tuple[NodeId, ...]:
@@ -201,7 +207,5 @@ class BundleExchange(BundleFetcher):
                 yield BundlePiece(piece)
 
     async def _serve_keep(self, caller: Caller, request: KeepBundle) -> BundleKept:
-        if not self._store.has(request.bundle):
-            self._check_copy()
-        await self.ensure(request.bundle, [caller.node_id], deadline=caller.deadline)
+        await self.keep(request.bundle, [caller.node_id], deadline=caller.deadline)
         return BundleKept(request.bundle)

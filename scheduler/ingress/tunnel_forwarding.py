@@ -62,6 +62,6 @@ def way_round(view: View, peers: Peers, rng: random.Random) -> Callable[[NodeId]
             and peers.silent_s(each.node_id) < ANSWERING_S  # nobody has a link to itself
             and peers.link_to(each.node_id) is not None  # None for an untrusted node
         ]
-        return rng.choice(helpers) if helpers else None
+        return rng.choice(peers.dependable(helpers)) if helpers else None
 
     return helper_for

@@ -44,7 +44,7 @@ class Evictor:
                     self._evict(replica, reason)
 
     def place(self, wish: PlacementRequest, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
-        """Choose a node. If none has free room, evict replicas of failed apps from one."""
+        """Choose a node. If no node but a part-time one has free room, evict replicas of failed apps from one."""
         answer, victims = self._choose(wish, prefer)
         for victim in victims:
             self._evict(victim, eviction_reason(wish.app))
@@ -84,7 +84,8 @@ class Evictor:
     def _choose(self, wish: PlacementRequest, prefer: Container[NodeId]) -> tuple[Placed | Unplaced, list[Assignment]]:
         """Return a node and the replicas that must leave it. The landscape is the same afterwards."""
         answer = place(self._landscape, wish, prefer)
-        if isinstance(answer, Placed) or self.is_failed(wish.app):  # two failed apps would evict each other in turns
+        is_final = isinstance(answer, Placed) and not self._view.members[answer.node].is_part_time
+        if is_final or self.is_failed(wish.app):  # two failed apps would evict each other in turns
             return answer, []
         failed = [each for app, replicas in self.never_ran.items() if self.is_failed(app) for each in replicas]
         candidates = [each for each in failed if each not in self.evicted]

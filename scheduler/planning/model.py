@@ -271,6 +271,7 @@ class Replica:
     condition: Condition
     current: bool  # of the release that is wanted
     leaving: str  # why it must go from its node; "" when it may stay
+    is_on_part_time: bool = False
 
 
 @dataclass(frozen=True, slots=True)

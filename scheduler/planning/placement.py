@@ -1,5 +1,7 @@
 """Chooses a node for a replica: filter the nodes, prefer the best spread over zones and nodes, then rank by score.
 
+A part-time node is chosen only if no other node passes the filters.
+
 Source: the two steps of Nomad's scheduler (feasible, then rank). Here, spread is a rule instead of a score.
 """
 
@@ -86,11 +88,29 @@ class ClusterAllocation:
         room.of_app[wish.app] = room.of_app.get(wish.app, 0) + sign
 
 
-def place(landscape: ClusterAllocation, wish: PlacementRequest, prefer: Container[NodeId] = ()) -> Placed | Unplaced:
-    """The best node for one more replica, or every node's reason against it. Eligible nodes in `prefer` win."""
+def landscape_of(view: ClusterView) -> ClusterAllocation:
+    manifests = ((key, view.manifest_of(*key)) for key in view.releases)
+    return ClusterAllocation(view, {key: manifest.resources for key, manifest in manifests if manifest is not None})
+
+
+def place(
+    landscape: ClusterAllocation,
+    wish: PlacementRequest,
+    prefer: Container[NodeId] = (),
+    *,
+    among: Container[NodeId] | None = None,
+) -> Placed | Unplaced:
+    """Return the best node for one more replica, or every node's reason against it.
+
+    Args:
+        prefer: Eligible nodes among these win, unless they are part-time.
+        among: The nodes to consider; all by default.
+    """
     refusals = []
     able = []
     for room in landscape.rooms():
+        if among is not None and room.member.node_id not in among:
+            continue
         reason = refusal(room, wish)
         if reason is None:
             able.append(room)
@@ -99,9 +119,15 @@ def place(landscape: ClusterAllocation, wish: PlacementRequest, prefer: Containe
     if not able:
         return Unplaced(tuple(refusals))
     zones = by_zone(landscape, wish)
-    preferred = [room for room in able if room.member.node_id in prefer] or able
+    steady = [room for room in able if not room.member.is_part_time] or able
+    preferred = [room for room in steady if room.member.node_id in prefer] or steady
     best = max(preferred, key=lambda room: _rank(room, wish, zones))
-    return Placed(best.member.node_id, _why(best, wish, zones, len(able)))
+    why = _why(best, wish, zones, len(steady))
+    if best.member.is_part_time:
+        why += "; it is part-time, but no other node could take the replica"
+    elif len(steady) < len(able):
+        why += "; part-time nodes are a last resort"
+    return Placed(best.member.node_id, why)
 
 
 def zone_of(room: NodeAllocation) -> str:

@@ -23,7 +23,7 @@ class TermPlanner:
     """Computes the leader's scheduling plans, and keeps its timers between them for one Raft term.
 
     Args:
-        rebalance_after_s: The time for which a node must be up before replicas move to it; 0 starts no moves.
+        rebalance_after_s: The time for which a node must be up before replicas spread to it; 0 spreads none.
     """
 
     def __init__(self, rebalance_after_s: float = 0.0) -> None:
@@ -55,7 +55,8 @@ class TermPlanner:
         self._seen = observe_runs(self._seen, observe(self._seen, view), view)
         view = replace(view, seen=self._seen, wall_ms=wall_ms)
         plan = reconcile(view)
-        if self._rebalancer is None and len(view.assignments) > 1:
+        has_part_time = any(member.is_part_time for member in view.members.values())
+        if self._rebalancer is None and len(view.assignments) > (0 if has_part_time else 1):
             from scheduler.planning.rebalancing import Rebalancer
 
             self._rebalancer = Rebalancer(self._rebalance_after_s)

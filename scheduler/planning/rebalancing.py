@@ -6,6 +6,9 @@ the leader; a new leader waits the full settling time again.
 
 A move must lower the sum of the squared replica counts of the zones, or keep it and lower that of the nodes. These sums
 cannot fall for ever, so the moves end, and no move undoes another.
+
+A replica on a part-time node moves as soon as any other node can take it, whatever that does to the spread. No move
+leads back to a part-time node, so these moves end too.
 """
 
 from __future__ import annotations
@@ -23,19 +26,23 @@ from mesh.names import NodeId
 from scheduler.manifest.manifest import Spread
 from scheduler.planning.filters import PlacementRequest, refusal
 from scheduler.planning.model import ClusterView, Condition, Plan, condition_of, is_preparing
-from scheduler.planning.placement import ClusterAllocation, by_zone, zone_of
+from scheduler.planning.part_time import on_part_time, other_node, why_not_movable
+from scheduler.planning.placement import ClusterAllocation, Placed, by_zone, landscape_of, zone_of
 from scheduler.planning.rollout import REASON_CHARACTERS_MAX, wanted
 from scheduler.planning.scores import score
-from scheduler.planning.spread import Move, move_in_progress, move_reason
+from scheduler.planning.spread import Move, departure_reason, move_in_progress, move_reason
 
 PAUSE_S = 15.0
 """The time for which a new replica must be healthy before the old one stops, and the pause between two moves."""
 
+DEPARTURE_PAUSE_S = 3.0
+"""The time for which a new replica must be healthy before one on a part-time node stops, which may go at any moment."""
+
 SEARCH_EVERY_S = 30.0
 """While the same apps and nodes are settled, the leader searches for a move at most this often."""
 
-BACKOFF_LAST_S = 6 * 3600.0
-"""After a failed move, the release avoids that node for twice the settling time, doubling up to this."""
+BACKOFF_FIRST_S, BACKOFF_LAST_S = 60.0, 6 * 3600.0
+"""After a failed move, the release avoids that node for twice the settling time, within these limits. It doubles."""
 
 K = TypeVar("K", bound=Hashable)
 
@@ -69,7 +76,8 @@ class Rebalancer:
     """Moves replicas between nodes to spread each app evenly. Its state lasts for one Raft term of the leader.
 
     Args:
-        settle_s: The time for which a node must be up before replicas move to it. With 0, no move starts.
+        settle_s: The time for which a node must be up before replicas spread to it. With 0, replicas only leave
+            part-time nodes.
     """
 
     def __init__(self, settle_s: float) -> None:
@@ -98,7 +106,7 @@ class Rebalancer:
             steps = [self._continue(view, move, placed[move.new.app]) for move in self._moves]
             entry = next(filter(None, steps), None)
         else:
-            entry = self._start(view, placed)
+            entry = self._start_departure(view, placed) or self._start(view, placed)
         next_check_s = min(plan.next_check_s, self._check_at - view.now)
         return replace(plan, entries=() if entry is None else (entry,), next_check_s=next_check_s)
 
@@ -116,7 +124,7 @@ class Rebalancer:
             if ended.new.replica_id not in view.assignments:
                 key = (ended.new.app, ended.new.release, ended.new.node)
                 before = self._backoffs.get(key)
-                delay_s = min(BACKOFF_LAST_S, 2 * (before.delay_s if before else self._settle_s))
+                delay_s = min(BACKOFF_LAST_S, max(BACKOFF_FIRST_S, 2 * (before.delay_s if before else self._settle_s)))
                 self._backoffs[key] = _Backoff(delay_s, now + delay_s)
         self._moves = moves
         self._backoffs = {
@@ -139,12 +147,15 @@ class Rebalancer:
         healthy_since = next((at for (one, _), at in self._healthy.since.items() if one == new), None)
         if healthy_since is not None and not _are_healthy(view, placed):
             return None  # the app needs both, and the reconciler decides which replica goes
-        if healthy_since is not None and self._has_come(view.now, healthy_since + self._pause_s):
-            reason = f"moved to {new.replica_id} on {view.name_of(new.node)} to spread the replicas"
+        is_departure = view.members[old.node].is_part_time and not view.members[new.node].is_part_time
+        pause_s = DEPARTURE_PAUSE_S if is_departure else self._pause_s
+        if healthy_since is not None and self._has_come(view.now, healthy_since + pause_s):
+            purpose = "to leave a part-time node" if is_departure else "to spread the replicas"
+            reason = f"moved to {new.replica_id} on {view.name_of(new.node)} {purpose}"
             return Unassign(old.replica_id, old.index, reason)
         manifest = view.manifest_of(new.app, new.release)
         assert manifest is not None
-        deadline = self._starting.since.get(new, inf) + manifest.rollout.deadline_s + self._pause_s
+        deadline = self._starting.since.get(new, inf) + manifest.rollout.deadline_s + pause_s
         if condition_of(view, new) in (Condition.BAD, Condition.FAILED):
             cause = "its replacement failed"
         elif self._has_come(view.now, deadline):
@@ -153,6 +164,24 @@ class Rebalancer:
             return None
         reason = f"gave up moving {old.replica_id} because {cause} ({view.said_of(new)})"
         return Unassign(new.replica_id, new.index, reason[:REASON_CHARACTERS_MAX])
+
+    def _avoided(self, app: App, now: float) -> set[NodeId]:
+        """Return the nodes to which a move of the app's current release has failed lately."""
+        failed = (key for key, backoff in self._backoffs.items() if not self._has_come(now, backoff.until))
+        return {node for name, release, node in failed if (name, release) == (app.name, app.current)}
+
+    def _start_departure(self, view: ClusterView, placed: Mapping[str, list[Assignment]]) -> Assign | None:
+        """Start the replacement of a replica on a part-time node, if another node can take it."""
+        landscape = None
+        for name, own in sorted(placed.items()):
+            app, leaving = view.apps[name], on_part_time(view, own)
+            if not leaving or not _is_at_rest(view, app, own):
+                continue
+            landscape = landscape or landscape_of(view)
+            if isinstance(answer := other_node(view, landscape, app, own, self._avoided(app, view.now)), Placed):
+                reason = departure_reason(leaving[0], view.name_of(leaving[0].node))
+                return Assign(name, app.current, answer.node, reason, app.next_replica)
+        return None
 
     def _start(self, view: ClusterView, placed: Mapping[str, list[Assignment]]) -> Assign | None:
         now = view.now
@@ -168,9 +197,7 @@ class Rebalancer:
         # An app with all replicas on one node comes first.
         for name in sorted(apps, key=lambda name: len({one.node for one in placed[name]})):
             app = view.apps[name]
-            failed = (key for key, backoff in self._backoffs.items() if now < backoff.until)
-            avoided = {node for other, release, node in failed if (other, release) == (name, app.current)}
-            if found := best_move(view, landscape, app, placed[name], nodes - avoided):
+            if found := best_move(view, landscape, app, placed[name], nodes - self._avoided(app, now)):
                 reason = move_reason(found.old, view.name_of(found.old.node), found.over)
                 return Assign(name, app.current, found.node, reason, app.next_replica)
         self._searched, self._search_at = (apps, nodes), now + SEARCH_EVERY_S
@@ -179,18 +206,17 @@ class Rebalancer:
 
 def is_movable(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
     """Check that an app is at rest, wants to be spread, and may run one replica more than it wants."""
-    if app.state is not ReleaseState.STABLE or len(placed) < 2:
-        return False
+    manifest = view.manifest_of(app.name, app.current) if len(placed) > 1 else None
+    return manifest is not None and manifest.spread is not Spread.NONE and _is_at_rest(view, app, placed)
+
+
+def _is_at_rest(view: ClusterView, app: App, placed: list[Assignment]) -> bool:
+    """Check that an app has all its replicas, that they are healthy, and that it may run one more."""
     manifest = view.manifest_of(app.name, app.current)
-    if manifest is None or manifest.exclusive or manifest.spread is Spread.NONE or not manifest.rollout.max_surge:
+    if app.state is not ReleaseState.STABLE or manifest is None or why_not_movable(manifest):
         return False
     is_current = all(one.release == app.current for one in placed)
     return is_current and len(placed) == wanted(app, manifest) and _are_healthy(view, placed)
-
-
-def landscape_of(view: ClusterView) -> ClusterAllocation:
-    manifests = ((key, view.manifest_of(*key)) for key in view.releases)
-    return ClusterAllocation(view, {key: manifest.resources for key, manifest in manifests if manifest is not None})
 
 
 def best_move(
@@ -211,6 +237,8 @@ def best_move(
             continue
         fit = score(room, wish)
         for source, old in sources:
+            if room.member.is_part_time and not source.member.is_part_time:
+                continue
             zone_gain = 0
             if manifest.spread is Spread.ZONE and zone_of(source) != zone_of(room):
                 zone_gain = zones[zone_of(source)] - zones[zone_of(room)] - 1

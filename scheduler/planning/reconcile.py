@@ -259,7 +259,8 @@ class _AppPlan:
     def _judged(self, assignment: Assignment) -> Replica:
         current = assignment.release == self._app.current
         condition = condition_of(self._view, assignment)
-        return Replica(assignment, condition, current, self._leaving(assignment, condition))
+        is_on_part_time = condition is not Condition.GONE and self._view.members[assignment.node].is_part_time
+        return Replica(assignment, condition, current, self._leaving(assignment, condition), is_on_part_time)
 
     def _leaving(self, assignment: Assignment, condition: Condition) -> str:
         room = self._landscape.room(assignment.node)

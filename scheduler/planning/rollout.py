@@ -149,6 +149,7 @@ def _surplus(good: Sequence[Replica], want: int, zones: Mapping[NodeId, str], co
             left,
             key=lambda replica: (
                 replica.condition.value,
+                not replica.is_on_part_time,
                 -in_zone[zones.get(replica.assignment.node, "")],
                 -on_node[replica.assignment.node],
                 -replica.assignment.index,
@@ -277,13 +278,16 @@ def _fails_with(view: ClusterView, assignment: Assignment, cause: str) -> bool:
 
 
 def _never_placeable(view: ClusterView, wish: PlacementRequest) -> str:
-    """Return why no node could run the release even if it ran nothing else; "" if one could, or is not available."""
+    """Return why no node could run the release even if it ran nothing else; "" if one could, or is not available.
+
+    A part-time node that is marked out is not waited for.
+    """
     refusals = []
     for _, member in sorted(view.members.items()):
         empty = empty_room(view, member)
         if member.status is MemberStatus.REMOVED or only_stores_files(empty):
             continue
-        if (reason := trusted(empty, wish)) is not None:
+        if (reason := refusal(empty, wish, (trusted, out) if member.is_part_time else (trusted,))) is not None:
             refusals.append((member.name, reason))
             continue
         reason = refusal(empty, replace(wish, troubled=frozenset()))

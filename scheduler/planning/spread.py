@@ -28,6 +28,11 @@ def move_reason(old: Assignment, node_name: str, over: str) -> str:
     return f"replaces {old.replica_id} on {node_name} to spread the replicas over {over}"
 
 
+def departure_reason(old: Assignment, node_name: str) -> str:
+    """Like `move_reason`, for a replica that leaves a part-time node."""
+    return f"replaces {old.replica_id} on {node_name}, which is part-time"
+
+
 def move_in_progress(app: App, manifest: Manifest, placed: Sequence[Assignment]) -> Move | None:
     """Return the move that explains why a stable app has one replica too many, if there is one."""
     if app.state is not ReleaseState.STABLE or len(placed) != wanted(app, manifest) + 1:
@@ -51,7 +56,7 @@ def crowded(view: ClusterView, app: App) -> str:
     landscape.set_staying(app.name, placed[1:])
     bundle = view.releases[app.name, app.current].bundle
     best = place(landscape, PlacementRequest(app.name, app.current, bundle, manifest))
-    if not isinstance(best, Placed) or best.node in nodes:
+    if not isinstance(best, Placed) or best.node in nodes or view.members[best.node].is_part_time:
         return ""
     name = view.members[placed[0].node].name
     return f"all {len(placed)} replicas run on {name}, a single point of failure; deploy again to spread them now"

@@ -104,7 +104,7 @@ def choose_target(
         return Unplaced(
             tuple(refusals or ([] if record is None else [(view.name_of(record.node), "is the only node")]))
         )
-    return place(landscape, wish, prefer=able)
+    return place(landscape, wish, among=able)
 
 
 def used_bytes(record: AppVolumes) -> int:

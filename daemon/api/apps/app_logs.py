@@ -69,7 +69,9 @@ async def _logs(services: Services, request: LogsRequest, emit: Emit[LogLineDocu
             node, at = names[node_id], when(wall_ms())
             text = f"this node is asleep; `freecloud nodes wake {node}` wakes it, but a restart erases its logs"
             await emit({"at": at, "node": node, "replica": None, "stream": "freecloud", "text": text})
-    async with services.logs.gather(request, nodes, deadline=deadline, resume=request.follow) as pieces:
+    optional = optional_log_nodes(services, request.app)
+    gather = services.logs.gather(request, nodes, deadline=deadline, resume=request.follow, optional=optional)
+    async with gather as pieces:
         async for piece in pieces:
             node = names[piece.node_id]
             if piece.error is not None:
@@ -151,6 +153,14 @@ def log_nodes(services: Services, app: str) -> list[NodeId]:
     state = services.ledger.state
     members = [node_id for node_id in state.active_members() if may_have_logs(state, node_id, app)]
     return [node_id for node_id in members if observed(services, node_id).state in ("alive", "suspect")]
+
+
+def optional_log_nodes(services: Services, app: str) -> set[NodeId]:
+    """Return the other part-time nodes that run nothing of an app. They have old logs at most, and may be asleep."""
+    state = services.ledger.state
+    used = {each.node for each in state.assignments.values() if each.app == app}
+    used |= {services.identity.node_id, *(run.node for run in state.runs.of(app).runs if run.is_active)}
+    return {node_id for node_id, member in state.members.items() if member.is_part_time} - used
 
 
 OPERATIONS = (

@@ -180,7 +180,11 @@ async def _source(services: Services, draft: Draft, bundle: str | None, emit: Em
     """Return the bundle of the new release. A stored one is fetched if this node lacks it."""
     name = draft.manifest.name
     if bundle is not None:
-        is_alone = sum(member.trusted for member in services.ledger.state.active_members().values()) == 1
+        if services.scheduler.is_part_time() and services.bundles.has(bundle):
+            await emit(deploy_line(name, None, "copying the source to an always-on node"))
+            await services.scheduler.copy_source(bundle, deadline=deadline_in(FETCH_S))  # a home uplink may be slow
+            return bundle
+        is_alone = sum(member.is_always_on for member in services.ledger.state.active_members().values()) == 1
         await emit(deploy_line(name, None, "storing the source" if is_alone else "copying the source to a second node"))
         return bundle
     assert draft.base is not None

@@ -1,4 +1,4 @@
-"""The part that volumes play in other requests: deploys, rollbacks, drains, the removal of a node, and `down`."""
+"""The part that volumes play in other requests: deploys, rollbacks, drains, changes of a node, and `down`."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from daemon.apps.volumes.warnings import (
 )
 from daemon.base.clock import deadline_in
 from mesh.errors import DeadlineError, FreecloudError, RefusedError, UnavailableError
+from scheduler.planning import part_time
 
 RELEASE_SNAPSHOT_S = 120.0
 EXIT_S, STOP_SNAPSHOT_S = 60.0, 90.0
@@ -89,6 +90,21 @@ def drain_progress(services: Services, member: Member) -> tuple[int, list[str]]:
             f"{member.name} cannot be removed while it has set-aside folders of {kept}; see `freecloud volumes list`"
         )
     return count, warnings
+
+
+def part_time_warnings(services: Services, member: Member) -> list[str]:
+    """Name the volumes and replicas that stay on a part-time member, and the commands that move them."""
+    view = current_view(services)
+    apps = [app for app, record in sorted(view.volumes.items()) if record.node == member.node_id]
+    volumes = (part_time.volume_advice(view, app) for app in apps)
+    replicas = (each for _, app in sorted(view.apps.items()) for each in part_time.explain(view, app, member.node_id))
+    return [*filter(None, volumes), *(text for is_moving, text in replicas if not is_moving)]
+
+
+def departing_replicas(services: Services, member: Member) -> int:
+    """Count the replicas that the leader will move off a part-time member without downtime."""
+    view = current_view(services)
+    return sum(is_moving for app in view.apps.values() for is_moving, _ in part_time.explain(view, app, member.node_id))
 
 
 def _set_aside_on(services: Services, member: Member) -> str:

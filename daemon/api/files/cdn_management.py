@@ -188,9 +188,10 @@ async def _gather(services: Services, bucket_id: str) -> tuple[list[PurgeCounts]
 
     async with trio.open_nursery() as nursery:
         for member in services.ledger.state.active_members().values():
-            if not member.trusted:
+            state = observed(services, member.node_id).state
+            if not member.trusted or (member.is_part_time and state != "alive"):
                 continue
-            if (state := observed(services, member.node_id).state) in ("alive", "suspect"):
+            if state in ("alive", "suspect"):
                 nursery.start_soon(ask, member)
             else:
                 silent[member.name] = f"the node is {state}"

@@ -116,7 +116,7 @@ class Locks:
 async def fetch_lock(peers: Peers, plan: ReplicaPlan, platform: str, missing: tuple[str, ...]) -> PackageLock:
     """Get a lock for an untrusted node from the nearest trusted node that can provide it."""
     errors: list[FreecloudError] = []
-    for node_id in sorted(peers.linked(), key=peers.rtt_s)[:PEERS_ASKED]:
+    for node_id in peers.nearest()[:PEERS_ASKED]:
         try:
             request = FetchLock(plan.replica_id, platform, missing)
             return await peers.call(node_id, FETCH_LOCK, request, deadline=deadline_in(WAIT_S))

@@ -21,8 +21,7 @@ from mesh.errors import MissingError, RefusedError, UnavailableError, UpgradeNee
 from mesh.names import NodeId
 from scheduler.manifest.manifest import VOLUME_NAME
 from scheduler.planning.model import ClusterView
-from scheduler.planning.placement import Placed
-from scheduler.planning.rebalancing import landscape_of
+from scheduler.planning.placement import Placed, landscape_of
 from scheduler.planning.volumes import choose_target, used_bytes
 
 
@@ -145,13 +144,17 @@ def plan_import(
 
 
 def _first_node(view: ClusterView, app: str, prefer: NodeId | None, size_bytes: int) -> NodeId:
-    """Choose the preferred node, or else one that runs the app, or else the one with the fewest volumes."""
+    """Choose the preferred node, or else one that runs the app, or else the one with the fewest volumes.
+
+    Part-time nodes come after all others.
+    """
     running = {each.node for each in view.assignments.values() if each.app == app}
     held, landscape = Counter(record.node for record in view.volumes.values()), landscape_of(view)
     for each in view.assignments.values():
         if each.app == app:  # its successor takes its place
             landscape.add(each.node, app, each.release, -1)
-    for node in sorted(view.members, key=lambda n: (n != prefer, n not in running, held[n], view.name_of(n))):
+    nodes = sorted(view.members, key=lambda n: (n != prefer, n not in running, held[n], view.name_of(n)))
+    for node in sorted(nodes, key=lambda n: view.members[n].is_part_time):
         if isinstance(choose_target(view, landscape, app, size_bytes, node), Placed):
             return node
     why = str(choose_target(view, landscape, app, size_bytes))

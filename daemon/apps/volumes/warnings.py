@@ -20,8 +20,7 @@ from scheduler.planning.cluster_view import look
 from scheduler.planning.filters import PlacementRequest, constraints, empty_room
 from scheduler.planning.model import ClusterView
 from scheduler.planning.one_offs import serving_release
-from scheduler.planning.placement import Unplaced
-from scheduler.planning.rebalancing import landscape_of
+from scheduler.planning.placement import Unplaced, landscape_of
 from scheduler.planning.volumes import RETRY_MS, choose_target, used_bytes
 
 NODE_DOWN, PROBLEM, FULL, DRAIN_STUCK = "volume-down", "volume-problem", "volume-full", "volume-stuck"

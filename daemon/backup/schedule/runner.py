@@ -73,7 +73,7 @@ class Runner:
         if (record := self._record()) is None or core.is_ending():
             return RETRY_S
         state, living = core.ledger.state, living_in(core)
-        able = [each for each in living if state.members[each].trusted]
+        able = [each for each in living if state.members[each].is_always_on]
         able.sort(key=lambda each: (state.members[each].status is MemberStatus.DRAINING, each in state.hosted, each))
         step = timer.step(now_ms, record, living, able)
         if step.change is None:

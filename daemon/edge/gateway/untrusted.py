@@ -119,7 +119,8 @@ class UntrustedGateway:
             while not (self._apps.orders and self._apps.orders.autoscaled):
                 await wait(inf)
             await trio.sleep(REPORT_EVERY_S)
-            report, linked = report_of(self._ingress.demands.take(trio.current_time())), sorted(self._peers.linked())
+            report = report_of(self._ingress.demands.take(trio.current_time()))
+            linked = self._peers.dependable(self._peers.linked())
             if report.apps and linked:
                 with suppress(FreecloudError):  # the next report, a second later, is more useful than this one
                     deadline = trio.current_time() + REPORT_EVERY_S
@@ -127,7 +128,7 @@ class UntrustedGateway:
 
     def _publish(self) -> None:
         public = self._apps.orders.public if self._apps.orders else ()
-        trusted = tuple(map(trusted_target, sorted(self._peers.linked())))
+        trusted = tuple(map(trusted_target, self._peers.dependable(self._peers.linked())))
         self._is_fresh &= not trusted
         routes = {app.name: AppRoute(app.name, self._apps.ready(app.name), (), 0) for app in public}
         if not trusted and self._may_sleep():  # these requests wait for the link that they need

@@ -261,4 +261,4 @@ class _OrderedBundles:
             await self._fetcher.unpack(bundle, folder, deadline=trio.current_time() + budget_s)
 
     def _holders(self, bundle: str) -> list[NodeId]:
-        return sorted(self._peers.linked(), key=self._peers.rtt_s)
+        return self._peers.nearest()

@@ -1,8 +1,8 @@
 """Copies file chunks to remotes (external storage buckets), reads them back, and collects progress reports.
 
 Only a remote's keepers, the nodes that can decrypt its credential, contact it; other nodes read through them. The first
-running keeper in its vault entry is the active one, and the others serve only reads. If two are active for a moment,
-they may copy a chunk twice, and each lists the remote again when it sees the other.
+running keeper in its vault entry is the active one, with part-time nodes last, and the others serve only reads. If two
+are active for a moment, they may copy a chunk twice, and each lists the remote again when it sees the other.
 """
 
 from __future__ import annotations
@@ -151,7 +151,8 @@ class Manager:
         return vault.keepers_of(vault.entries[entry_name]) if entry_name in vault.entries else ()
 
     def _running(self, entry_name: str) -> list[NodeId]:
-        keepers = self._keepers(entry_name)
+        members = self._core.ledger.state.members
+        keepers = sorted(self._keepers(entry_name), key=lambda each: members[each].is_part_time)
         return [each for each in keepers if observed(self._core, each).state in ("alive", "suspect")]
 
     # --- reading ----------------------------------------------------------------------------------------------

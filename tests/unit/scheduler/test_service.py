@@ -31,9 +31,19 @@ from consensus.proposals.outcomes import Committed
 from gossip.members import MemberState
 from gossip.record import NodeRecord
 from gossip.view import MemberView
-from mesh.errors import Kind, ManifestError, MissingError, RefusedError, UpgradeNeeded, UsageError, rebuild
+from mesh.errors import (
+    Kind,
+    ManifestError,
+    MissingError,
+    RefusedError,
+    UnavailableError,
+    UpgradeNeeded,
+    UsageError,
+    rebuild,
+)
 from mesh.names import NodeId
 from scheduler.bundles.bundles import SHORT_HEX, BundleStore
+from scheduler.bundles.mirror import SourceMirror
 from scheduler.bundles.transfer import BundleExchange
 from scheduler.manifest.manifest import APPS_LEVEL
 from scheduler.service import DEBT_RETRY_S, Scheduler, holders_first
@@ -372,3 +382,82 @@ async def test_an_app_whose_first_release_command_has_not_succeeded_cannot_be_re
     await setting.deploy(TEXT + "release_command: migrate\n")
     with pytest.raises(RefusedError, match="the release command of release 1 has not succeeded"):
         await setting.scheduler.restart("web", deadline=inf)
+
+
+async def with_part_time(folder: Path, *, is_me: bool, willing: bool = True) -> Setting:
+    """Return a mesh of two, of which this node or the other one is part-time."""
+    setting = Setting(folder, willing=willing)
+    node = (setting.me if is_me else setting.other).node_id
+    assert not isinstance(
+        setting.ledger.script.say(ChangeMember(node, None, None, None, None, False, None, None, None)), Refused
+    )
+    assert setting.ledger.state.members[node].is_part_time
+    await setting.store.open_store()
+    return setting
+
+
+async def test_a_deploy_neither_asks_nor_misses_a_part_time_node(tmp_path: Path) -> None:
+    setting = await with_part_time(tmp_path, is_me=False)
+    deployed = await setting.scheduler.deploy(TEXT, source(), deadline=inf)
+    assert not setting.exchange.candidates and deployed.holders == (setting.me.node_id,)
+    assert deployed.debts == setting.scheduler.debts("web") == ()
+
+
+async def test_a_deploy_through_a_part_time_node_needs_a_copy_on_an_always_on_node(tmp_path: Path) -> None:
+    setting = await with_part_time(tmp_path, is_me=True, willing=False)
+    with pytest.raises(UnavailableError, match="cannot copy the source to an always-on node"):
+        await setting.deploy()
+    assert not setting.ledger.state.releases
+    setting.exchange.nodes = (setting.other.node_id,)
+    deployed = await setting.scheduler.deploy(TEXT, source(), deadline=inf)
+    assert setting.other.node_id in deployed.holders and deployed.debts == ()
+
+
+class Lending(Willing):
+    """Other nodes that also hand out the source of `source`, once they are reachable."""
+
+    def __init__(self, store: BundleStore, *nodes: NodeId) -> None:
+        super().__init__(*nodes)
+        self.store, self.is_reachable = store, False
+
+    async def keep(self, bundle: str, holders: Sequence[NodeId], *, deadline: float) -> None:
+        if not self.is_reachable:
+            raise UnavailableError("no route")
+        await self.store.put(source(), expected=None)
+
+
+@pytest.mark.autojump
+async def test_a_part_time_node_reports_a_source_that_it_cannot_fetch_and_tries_again(tmp_path: Path) -> None:
+    setting = await with_part_time(tmp_path, is_me=True)
+    await setting.deploy()
+    (bundle,) = setting.store.list()
+    store = MemoryStore()
+    exchange = Lending(cast(BundleStore, store), setting.other.node_id)
+    store.name = bundle
+    mirror = SourceMirror(
+        cast(Ledger, setting.ledger),
+        cast(BundleStore, store),
+        cast(BundleExchange, exchange),
+        always_on=lambda: [setting.other.node_id],
+        holds=lambda node, bundle: False,
+    )
+    with trio.move_on_after(10):
+        await mirror.run(lambda: True, trio.sleep_until)
+    assert "lacks the source of web" in mirror.warning() and mirror.warning().endswith("no route")
+    exchange.is_reachable = True
+    with trio.move_on_after(600):
+        await mirror.run(lambda: True, trio.sleep_until)
+    assert store.has(bundle) and not mirror.warning()
+    assert exchange.bundles == [bundle], "it is handed to an always-on node once, although gossip does not list it"
+
+
+class MemoryStore:
+    """A double of the store, for one bundle."""
+
+    name, is_here = "", False
+
+    def has(self, bundle: str) -> bool:
+        return self.is_here and bundle == self.name
+
+    async def put(self, content: object, expected: object) -> None:
+        self.is_here = True

@@ -40,7 +40,7 @@ LOOPBACK = ("127.", "localhost", "[::1]")
 PASSABLE = ("apps", "builds", "packages", "venvs")
 """Folders of the state directory that apps' users pass through without listing them."""
 
-SMALL_MESH = re.compile(r"(only )?(one node|two nodes)\b")
+SMALL_MESH = re.compile(r"(only )?(one (always-on )?node|two (always-on )?nodes)\b")
 """Matches the daemon's warning about a mesh of one or two nodes. That size is a choice, not a fault."""
 
 ONE_COPY = re.compile(r"\bon (only one node|one node only)\b")

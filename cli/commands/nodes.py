@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli import output
 from cli.commands.hosted import add_remove_flags, add_verbs, remove_node
+from cli.commands.node_roles import add_set_verb
 from cli.options import Run, about, client_of, verb, verbose, verbs
 from cli.versions import are_mixed, upgrade_text, version_text
 from daemon.client import segment
@@ -73,6 +74,7 @@ def configure(parser: argparse.ArgumentParser, name: str) -> None:
     reach.add_argument("address", metavar="HOST:PORT", help="its new address, or a gateway's https:// URL")
     wake = _named(place, "wake", "wake a hosted node that is asleep", wake_node, "box")
     wake.add_argument("--no-wait", action="store_true", help="return at once instead of waiting until it is awake")
+    add_set_verb(place)
     add_verbs(place)
 
 
@@ -118,7 +120,7 @@ def show_node(options: argparse.Namespace) -> int:
         output.result(node)
         return 0
     shown = {**node, "role": _role(node), "state": _state(node), "link": _link(node.get("link"))}
-    hidden = ("asleep", "sleep", *(() if options.verbose else INTERNAL))
+    hidden = ("asleep", "sleep", "part_time", *(() if options.verbose else INTERNAL))
     fields = dict(_readable(key, value) for key, value in shown.items() if key not in hidden)
     output.fields(fields | (_sleep_fields(sleep) if (sleep := node.get("sleep")) else {}))
     return 0
@@ -166,6 +168,8 @@ def _state(node: Node) -> str:
 
 
 def _role(node: Node) -> str:
+    if node.get("part_time"):
+        return "part-time" if node["role"] == "observer" else f"{node['role']}, part-time"
     return "untrusted" if node["role"] == "guest" else node["role"]
 
 

@@ -10,7 +10,7 @@ from cli.options import client_of, common, verbose
 from cli.versions import mismatch_warning, version_fields
 
 if TYPE_CHECKING:
-    from daemon.documents.status import NodeCounts, Quorum, SeenNode, Status
+    from daemon.documents.status import NodeCounts, PartTimeCopy, Quorum, SeenNode, Status, Tolerance
 
 NAMES_MAX = 8
 
@@ -46,6 +46,8 @@ def run(options: argparse.Namespace) -> int:
             **({} if node.get("timing", "default") == "default" else {"timing": node["timing"]}),
             "nodes": _counts(status["nodes"], sum(each.get("asleep", False) for each in status["sees"])),
             "peers": _sees(status["sees"]),
+            **({"can lose": _tolerance(status["tolerance"])} if "tolerance" in status else {}),
+            **({"part-time": "; ".join(map(_copy, status["part_time"]))} if "part_time" in status else {}),
             **version_fields(status),
             "apps": f"{apps['total']} ({apps['healthy']} of {apps['replicas']} replicas healthy{output.asleep(apps)})"
             + (f", {apps['stopped']} stopped" if "stopped" in apps else ""),
@@ -68,7 +70,34 @@ def _warn(status: Status) -> int:
     for warning in status["warnings"]:
         if warning not in status.get("alerted_warnings", []):
             output.warn(warning)
+    for suggestion in status.get("suggestions", []):
+        output.note(f"hint: {suggestion}")
     return 0
+
+
+def _tolerance(tolerance: Tolerance) -> str:
+    spare, needs = tolerance["can_lose"], ", ".join(tolerance["needs"])
+    names = ", ".join(spare) if len(spare) <= NAMES_MAX else f"the {'other ' * bool(needs)}{len(spare)} nodes"
+    if len(spare) > 1 and tolerance["failures"]:
+        names = f"any {'one' if tolerance['failures'] == 1 else tolerance['failures']} of {names}"
+    return (names or "no node") + (f"; writes need {needs}" if needs else "")
+
+
+def _copy(copy: PartTimeCopy) -> str:
+    """Say how far a part-time node's copy is behind."""
+    counts = {
+        "change": copy["entries_behind"],
+        "file chunk": copy["missing_chunks"],
+        "SQL shard": copy["stale_shards"],
+    }
+    lacks = ", ".join(output.count(number, noun) for noun, number in counts.items() if number)
+    details = f" (lacks {lacks})" if lacks else ""
+    details += ", and its disk is full" if copy["is_full"] else ""
+    if copy["is_connected"]:
+        state = "catching up" if lacks or copy["missing_chunks"] is None else "up to date"
+    else:
+        state = "away" if copy["behind_s"] is None else f"away and {output.age(copy['behind_s'])} behind"
+    return f"{copy['name']} is {state}{details}"
 
 
 def _quorum(quorum: Quorum) -> str:
@@ -94,7 +123,7 @@ def _sees(others: list[SeenNode]) -> str:
             texts.append(f"{other['name']} (asleep)")
         elif other["state"] not in ("alive", "draining"):
             since = "never seen" if other["heard_s"] is None else f"last seen {output.age(other['heard_s'])} ago"
-            texts.append(f"{other['name']} ({other['state']}, {since})")
+            texts.append(f"{other['name']} ({'part-time' if other.get('part_time') else other['state']}, {since})")
         elif not other["direct"]:
             texts.append(f"{other['name']} (only through other nodes)")
     seen = [other["name"] for other in others if other["state"] in ("alive", "draining") and other["direct"]]

@@ -95,7 +95,17 @@ class DutyLoop:
             except FreecloudError as error:
                 self._note("duty.refused", str(error))
                 is_done = False
-        return await self._change_voters(plan.step) and is_done
+        return await (self._hand_over() if plan.hands_over else self._change_voters(plan.step)) and is_done
+
+    async def _hand_over(self) -> bool:
+        self._note("ledger.voters", "transferring leadership, because this node is part-time")
+        try:
+            await self._ledger.transfer_leadership(deadline=trio.current_time() + PROPOSE_S)
+        except FreecloudError as error:
+            self._note("duty.refused", str(error))
+            await trio.sleep(PROPOSE_S)  # each attempt blocks writes
+            return False
+        return True
 
     async def _change_voters(self, step: VoterStep | None) -> bool:
         if step is None:

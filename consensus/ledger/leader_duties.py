@@ -16,6 +16,7 @@ from math import inf
 from consensus.layout.duty import MOVED_AFTER_S, LayoutDuty
 from consensus.ledger.apply_members import has_to_know
 from consensus.ledger.ledger_entries import (
+    ChangeMember,
     DropKey,
     Entry,
     MarkBack,
@@ -29,7 +30,7 @@ from consensus.ledger.ledger_entries import (
 )
 from consensus.ledger.ledger_state import LedgerState
 from consensus.ledger.records import KeyGeneration, Member, SecretRecord
-from consensus.ledger.voters import VOTER_REPLACED_AFTER_S, Candidate, VoterStep, next_step
+from consensus.ledger.voters import VOTER_REPLACED_AFTER_S, Candidate, VoterStep, next_step, should_hand_over
 from mesh.dataclass import dataclass
 from mesh.names import NodeId
 
@@ -87,6 +88,7 @@ class Plan:
     entries: tuple[Entry, ...]
     step: VoterStep | None
     again_at: float
+    hands_over: bool = False  # the leader is part-time, and is to transfer leadership
 
 
 class KeyMaker:
@@ -144,14 +146,19 @@ class Duties:
         entries += self._key_entries(now_ms, state, members)
         entries += self._relearned(members, seen, group)
         here = {node for node, one in seen.items() if one.sight in (GossipStatus.ALIVE, GossipStatus.SUSPECT)}
+        entries += self._promotion(now, members, here, group, again)
         entries += self._layout.plan(now, now_ms, state, here, again)
         if state.mesh is not None:
             known = state.mesh.feature_level
             level = min((each.feature_level for each in members.values() if has_to_know(each, known)), default=0)
             if level > known:
                 entries.append(RaiseFeatureLevel(level))
-        step = None if group.changing else self._voters(now, members, seen, group, again)
-        return Plan(tuple(entries), step, min(again))
+        if group.changing:
+            return Plan(tuple(entries), None, min(again))
+        candidates = self._candidates(now, members, seen, group, again)
+        step = next_step(self._me, candidates, group.voters, group.learners)
+        hands_over = step is None and should_hand_over(self._me, candidates, group.voters)
+        return Plan(tuple(entries), step, min(again), hands_over)
 
     def _seen(self, node: NodeId, sights: Mapping[NodeId, MemberObservation]) -> MemberObservation:
         return (
@@ -259,14 +266,26 @@ class Duties:
             if member.relearn and outside and seen[node].sight is GossipStatus.ALIVE and not group.changing:
                 yield MarkRelearned(node)
 
-    def _voters(
+    def _promotion(
+        self, now: float, members: Mapping[NodeId, Member], here: set[NodeId], group: GroupFacts, again: list[float]
+    ) -> list[Entry]:
+        """Make this node always-on if it is the only voter and no always-on node is left, as after a recovery."""
+        is_needed = self._me in members and members[self._me].is_part_time and group.voters == {self._me}
+        if not is_needed or group.changing or any(members[node].is_always_on for node in here):
+            return []
+        if now < self._began + RECONNECT_S:
+            again.append(self._began + RECONNECT_S)
+            return []
+        return [ChangeMember(self._me, None, None, None, None, True, None, None, None)]
+
+    def _candidates(
         self,
         now: float,
         members: Mapping[NodeId, Member],
         seen: Mapping[NodeId, MemberObservation],
         group: GroupFacts,
         again: list[float],
-    ) -> VoterStep | None:
+    ) -> dict[NodeId, Candidate]:
         candidates = {}
         for node, member in members.items():
             one = seen[node]
@@ -281,4 +300,4 @@ class Duties:
                 again.append(one.since + VOTER_REPLACED_AFTER_S)
         if group.learners - group.caught_up:
             again.append(now + LEARNER_LOOK_S)
-        return next_step(self._me, candidates, group.voters, group.learners)
+        return candidates

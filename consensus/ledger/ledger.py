@@ -438,10 +438,13 @@ class Ledger:
         return self._others() if self._group.asks_in_vain else self._sources()
 
     def _sources(self) -> Sequence[NodeId]:
-        """Return the trusted peers to send requests to: the connected ones, or all if none is connected."""
-        others = self._others()
-        linked = self._peers.linked()
-        return [node_id for node_id in others if node_id in linked] or others
+        """Return the trusted peers to send requests to: the connected ones, or all if none is connected.
+
+        Part-time nodes come last, because the link to a suspended machine stays open for a while.
+        """
+        others, members, peers = self._others(), self.state.members, self._peers.linked()
+        linked = [node_id for node_id in others if node_id in peers]
+        return [node_id for node_id in linked if node_id in members and members[node_id].may_vote] or linked or others
 
     def _others(self) -> list[NodeId]:
         """Return the other trusted members, or the initial contacts while the state is empty."""

@@ -94,6 +94,7 @@ class Host:
         self._sleep = Sleep()
         self._now = reader()
         self._pulls = Pulls(peers, server, group=self._group, wake=self.wake)
+        self.observer_positions = self._pulls.positions
         self._nursery: trio.Nursery | None = None
         self._writer = LogWriter(store, self)
         self._saves: list[tuple[GroupRegistration, SaveSnapshot]] = []

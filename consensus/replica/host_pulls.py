@@ -6,10 +6,11 @@ from collections.abc import Callable
 
 import trio
 
+from consensus.replica.epochs import LEDGER_GROUP
 from consensus.replica.group import Group
 from consensus.replica.pull import PULL, STALE_S, Piece, PieceRequest, Pull, PullAnswer, PullRequest
 from mesh.errors import FreecloudError
-from mesh.names import Role
+from mesh.names import NodeId, Role
 from mesh.peers.peers import Peers
 from mesh.rpc.server import Caller, CallType, Method, Priority, RpcServer
 
@@ -37,6 +38,8 @@ class Pulls:
         self._wake = wake
         self._moved: dict[int, trio.Event] = {}  # for each group with a waiting long poll
         self.served = 0
+        self.positions: dict[NodeId, tuple[int, float]] = {}
+        """For each node that has pulled the cluster state from this one: its last log index, and when it asked."""
         server.register(PULL_LOG, self._serve_pull)
         server.register(PULL_PIECE, self._serve_piece)
 
@@ -63,6 +66,12 @@ class Pulls:
         """Serve a long poll for new entries. Reply immediately if this node has lost contact with the leader."""
         group = self._group(request.group)
         self.served += 1
+        if (
+            request.group == LEDGER_GROUP
+            and request.epoch == group.epoch
+            and request.after_index <= group.status().commit
+        ):
+            self.positions[caller.node_id] = request.after_index, trio.current_time()
         until = min(caller.deadline, trio.current_time() + request.wait_ms / 1000)
         while True:
             answer = group.serve_pull(trio.current_time(), request)

@@ -67,6 +67,7 @@ def node_document(services: Services, member: Member) -> Node:
         "provider": member.provider,
         "labels": dict(member.labels),
         "trusted": member.trusted,
+        "part_time": member.is_part_time,
         "hosted": member.node_id in state.hosted,
         "asleep": services.sleep.is_resting(member.node_id),
         "sleep": sleep_document(state, services.sleep, member.node_id),

@@ -11,6 +11,7 @@ import trio
 from consensus.ledger.records import BootMark
 from daemon.cluster.fencing import removed
 from daemon.cluster.membership import MeshFile, check_token, from_welcome, load_mesh_file, save_mesh_file
+from daemon.cluster.roles import join_notice, part_time_command
 from daemon.config.addresses import own_addresses
 from daemon.config.config import Config
 from daemon.config.home import Home
@@ -19,6 +20,7 @@ from daemon.config.reachability import check_within_reach, explained
 from daemon.local.ready import Ready, say
 from daemon.version import FEATURE_LEVEL
 from mesh.errors import DamagedError, FreecloudError, InviteRefused, MissingError, RefusedError, UnreachableError
+from mesh.names import NodeId
 from mesh.peers.join import JoinProfile, join
 from mesh.security.identity import RESTORE, Identity, create_identity, load_identity
 from mesh.security.invite import InviteToken, decode_token
@@ -143,6 +145,15 @@ def _places(token: InviteToken) -> list[str]:
 def renamed_notice(wished: str, name: str) -> str:
     """Return a notice that the node was renamed because its requested name was taken, or "" if it got that name."""
     return "" if name == wished else f"the name {wished} is taken in this mesh, so this node is named {name}"
+
+
+def join_notices(config: Config, known: MeshFile, me: NodeId, *, is_new: bool) -> list[str]:
+    """Explain a starting node's name and role, if it has just joined or `--part-time` has no effect."""
+    if is_new:
+        return [text for text in (renamed_notice(config.name, known.name), join_notice(known.members, me)) if text]
+    if config.part_time and any(member.node_id == me and member.is_always_on for member in known.members):
+        return [f"this node has joined already, as always-on; to change that, run {part_time_command(known.name)}"]
+    return []
 
 
 async def _ask_whether_removed(token: InviteToken, identity: Identity, profile: JoinProfile) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from daemon.cluster.roles import BATTERY, has_battery
 from daemon.config.api_urls import api_origin
 from daemon.config.config import Config
 from daemon.documents.status import Addresses
@@ -91,6 +92,7 @@ class OwnRecord:
         self._gauge: PressureGauge | None = None
         self._pressures: tuple[ReplicaPressure, ...] = ()
         self._conditions: tuple[str, ...] = ()
+        self._battery = (BATTERY,) if has_battery() else ()
         self.too_large = 0
         """The number of times that the gossip record was too large to publish."""
         self._last: NodeRecord | None = None
@@ -177,7 +179,7 @@ class OwnRecord:
             programs=self._programs if level >= APPS_LEVEL else (),
             api_url=api_origin(self._config, self._addresses) if level >= API_URL_LEVEL else "",
             pressures=self._pressures,
-            conditions=self._conditions if level >= PRESSURE_LEVEL else (),
+            conditions=(*self._battery, *self._conditions) if level >= PRESSURE_LEVEL else (),
             why_no_services=self._why_no_services if level >= SERVICES_LEVEL else "",
         )
         # Use the five-minute average, because the replicas that are placed by it run for hours.

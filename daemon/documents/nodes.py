@@ -61,6 +61,7 @@ class Node(TypedDict):
     provider: str  # Who hosts the machine; may be empty
     labels: dict[str, str]  # Labels for constraints in app.yaml
     trusted: bool  # Whether it may read the cluster state
+    part_time: NotRequired[bool]  # Whether it may be off at any time; absent on an older node
     hosted: bool  # Whether it is a container that was added with `nodes add`
     asleep: bool  # Whether it is asleep or waking; its state is then away
     sleep: NodeSleep | None  # Null unless its provider stops idle containers
@@ -182,6 +183,15 @@ class NodeDraining(TypedDict):
     name: str  # Node name
     draining: bool  # False if the node is in service
     warnings: NotRequired[list[str]]  # What the mesh loses without the node; absent on an older node
+
+
+class NodeRole(TypedDict):
+    """The result of making a node part-time or always-on."""
+
+    name: str  # Node name
+    part_time: bool  # False if it is always-on
+    pending: list[str]  # What has yet to move before the change has its full effect; empty when it is complete
+    warnings: list[str]  # Consequences for the mesh, one sentence each
 
 
 class NodeLeaving(TypedDict):

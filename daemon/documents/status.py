@@ -113,8 +113,29 @@ class SeenNode(TypedDict):
     version: str | None  # Version of freecloud that it runs; null until this node has its report
     feature_level: int | None  # Highest feature level that it supports; null until it has connected
     asleep: bool  # Whether it is a hosted node that is asleep or waking; its state is then away
+    part_time: NotRequired[bool]  # Whether it may be off at any time; absent on an older node
     direct: bool  # False if only other nodes can reach it
     heard_s: float | None  # Seconds since the last direct message from it; null for never
+
+
+class Tolerance(TypedDict):
+    """The running nodes that the mesh can and cannot lose now without losing its quorum."""
+
+    can_lose: list[str]  # Names of the trusted nodes of which any one may fail
+    needs: list[str]  # Names of the voters and relays whose failure would stop writes
+    failures: int  # Number of voters that may fail at the same time
+
+
+class PartTimeCopy(TypedDict):
+    """The state of a part-time node's copy of the data, as far as the responding node knows."""
+
+    name: str  # Node name
+    is_connected: bool  # Whether it is running and in contact with the mesh
+    behind_s: float | None  # Seconds since it last received changes; 0 while it is connected, null if unknown
+    entries_behind: int | None  # Raft log entries, such as SQL commits, that it lacks; null if unknown
+    missing_chunks: int | None  # Chunks of files that it had yet to fetch at its last report; null if unknown
+    stale_shards: int  # SQL shards of which it has no current copy
+    is_full: bool  # Whether it has no room for more files
 
 
 class AppCounts(TypedDict):
@@ -141,6 +162,10 @@ class Status(TypedDict):
     node: ThisNode  # The responding node
     mesh: Mesh  # Its mesh
     quorum: Quorum  # State of the quorum
+    tolerance: NotRequired[
+        Tolerance
+    ]  # The nodes that the mesh can lose; absent without a quorum or on an untrusted node
+    part_time: NotRequired[list[PartTimeCopy]]  # The copies on part-time nodes; absent if there is none
     nodes: NodeCounts  # Number of nodes in each state
     sees: list[SeenNode]  # The other nodes
     upgrade: NotRequired[Upgrade | None]  # Null unless an upgrade is unfinished; absent on an untrusted node
@@ -152,5 +177,6 @@ class Status(TypedDict):
     limits_hit: dict[str, int]  # Rejections by a limit since the daemon started, by error code
     limits_reached: dict[str, int]  # Delays and closures by limits that reject nothing, by limit name
     warnings: list[str]  # Problems that need attention, one sentence each
+    suggestions: NotRequired[list[str]]  # Advice that needs no action, one sentence each; absent if there is none
     alerts: NotRequired[list[Alert]]  # The open alerts; absent on an untrusted node
     alerted_warnings: NotRequired[list[str]]  # The entries of `warnings` that an open alert repeats

@@ -34,7 +34,7 @@ from daemon.cluster.eviction import EvictionReports
 from daemon.cluster.fencing import JoinedAsUntrusted
 from daemon.cluster.founding import founding_entry, new_mesh_id
 from daemon.cluster.join_handler import JoinHandler, secret_handler
-from daemon.cluster.joining import belong, identity_of, renamed_notice
+from daemon.cluster.joining import belong, identity_of, join_notices
 from daemon.cluster.ledger_sync import LedgerSync
 from daemon.cluster.membership import MeshFile, others_in, trusted_peers
 from daemon.cluster.registration import MEMORY_GONE, Registration
@@ -94,7 +94,7 @@ class Node:
         self._events = EventLog(wall_ms, config.limits.event_queue)
         self._refusals = Refusals(self._events.add)
         self._story = [story] if story else []
-        self._renamed = ""
+        self._join_notices: list[str] = []
         self._pulse = ChangeSignal()
         self._tasks = BackgroundTasks(self._events.add)
         self._stop = trio.Event()
@@ -172,8 +172,9 @@ class Node:
             self._story.append(MEMORY_GONE)
         for text in self._story:
             self._events.add("node.memory", text)
-        if self._belongs is not None and self._registration.named.is_set():  # the node has just joined
-            self._renamed = renamed_notice(self._config.name, self._belongs.name)
+        if self._belongs is not None:
+            is_new = self._registration.named.is_set()  # the node has just joined
+            self._join_notices = join_notices(self._config, self._belongs, self.identity.node_id, is_new=is_new)
         # The mesh file is also missing after an interrupted first boot, so `_found` checks the log for a mesh.
         self._founding = self._belongs is None
         self._mesh_id = self._belongs.mesh_id if self._belongs else new_mesh_id()
@@ -436,7 +437,7 @@ class Node:
     # --- readiness and shutdown ---------------------------------------------------------------------------------
 
     def _tell_ready(self, serving: AppServices) -> None:
-        notices = [*self._listeners.notices, *self._story, *([self._renamed] if self._renamed else [])]
+        notices = [*self._listeners.notices, *self._story, *self._join_notices]
         notices += [*self._confinement.report.warnings(), *serving.api_tls.warnings(), *serving.gateway_notices()]
         if notice := self._registration.notice():
             notices.append(notice)

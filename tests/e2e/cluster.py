@@ -270,7 +270,8 @@ class Cluster:
 
     def wait_voters(self) -> None:
         """Wait until each node knows the full set of voters. From then on the mesh outlives its leader."""
-        count = voter_count(len(self.nodes))
+        rows = self.nodes[0].client.get("/v1/nodes")["nodes"]
+        count = voter_count(len(self.nodes) - sum(row.get("part_time", False) for row in rows))
         wait_until("all vote", lambda: all(len(node.status()["quorum"]["voters"]) == count for node in self.nodes))
 
     def settle(self) -> None:

@@ -84,6 +84,11 @@ class LeaderDuties:
                 self._waking.wait(now + RETRY_S)
             self._world.note(self._host.name, "duty", f"{what}: {plan.step.reason}")
             self._agreeing.perform()
+        elif plan.hands_over:
+            self._agreeing.group.transfer(now)
+            self._waking.wait(now + RETRY_S)
+            self._world.note(self._host.name, "duty", "hand over")
+            self._agreeing.perform()
 
     def _carry_out(self, entries: list[Entry]) -> None:
         if not entries:

@@ -32,7 +32,10 @@ KEPT_VARIABLES = re.compile(
     r"PATH|LD_LIBRARY_PATH|SSL_CERT_FILE|(?i:(https?|all|no)_proxy|(pip|npm_config)_\w+)"
     r"|FREECLOUD_(?!\w*(TOKEN|SECRET|PASSPHRASE)$|(HOME|NODE|NAME|ZONE|LABELS)$)\w+"
 )
-NOT_REPEATED = ("home", "name", "zone", "labels", "ready-descriptor", "join-descriptor", "key-descriptor")
+NOT_REPEATED = (
+    *("home", "name", "zone", "labels", "part_time"),
+    *("ready-descriptor", "join-descriptor", "key-descriptor"),
+)
 """The mesh remembers a node's name, zone and labels, which may have been changed since the daemon started."""
 
 SECRET_LOST = "the node no longer has its join secret; restart it with FREECLOUD_JOIN_SECRET_FILE to admit peers again"

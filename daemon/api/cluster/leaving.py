@@ -18,6 +18,7 @@ from daemon.api.body import json_of
 from daemon.api.cluster.link_views import keeps_quorum_without
 from daemon.api.cluster.links import collect_links
 from daemon.api.cluster.nodes import change_of
+from daemon.api.cluster.roles import check_not_last
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
 from daemon.base.clock import deadline_in
@@ -164,6 +165,8 @@ async def remove_node(call: Call) -> NodeRemoved:
             hint="keep it running so that it can hand over its data, and run the command on another node",
             code="member.self",
         )
+    if any(other.is_part_time for other in services.ledger.state.active_members().values()):
+        check_not_last(services, member)
     relies_on: frozenset[NodeId] = frozenset()
     if call.query("force") != member.node_id:
         await _leave_a_relay(services, member)
@@ -276,7 +279,7 @@ async def _leave_the_groups(services: Services, member: Member) -> frozenset[Nod
 def _could_vote(services: Services, but: Member) -> list[NodeId]:
     """Who would take the place of the only voter."""
     others = services.ledger.state.active_members().values()
-    return [other.node_id for other in others if other.trusted and other.may_vote and other.node_id != but.node_id]
+    return [other.node_id for other in others if other.is_always_on and other.node_id != but.node_id]
 
 
 def _leave_the_files(services: Services, member: Member, *, knows_all: bool = True) -> frozenset[NodeId]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.ledger.ledger_entries import AddInvite, ChangeMember
 from consensus.ledger.records import Labels, Member, MemberStatus
 from daemon.api.body import json_of
-from daemon.api.cluster import links
+from daemon.api.cluster import links, roles
 from daemon.api.cluster.upgrade import upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -220,4 +220,5 @@ OPERATIONS = (
     ),
     Operation("POST", "/v1/invites", "admin", "Create an invite token", create_invite, Invite, INVITE),
     *links.OPERATIONS,
+    *roles.OPERATIONS,
 )

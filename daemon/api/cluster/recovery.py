@@ -110,7 +110,7 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
             f"{_absent(services, survivors)}. {_forgetful(services, survivors)}{_name(services, best.node_id)} has "
             f"the most recent Raft log and would start epoch {next_epoch} from it. A node that returns later resyncs "
             "from the mesh, and changes that only it holds are moved to its lost+found"
-        )
+        ) + _part_time_text(services, survivors)
     return {
         "mesh_id": mesh.mesh_id if mesh else None,
         "epoch": epoch_number(best.epoch),
@@ -120,6 +120,31 @@ def plan_document(services: Services, survivors: tuple[Survivor, ...]) -> Recove
         "survivors": [_row(services, survivor, best) for survivor in survivors],
         "text": text,
     }
+
+
+def _are_part_time(services: Services, survivors: tuple[Survivor, ...]) -> bool:
+    members = services.ledger.state.members
+    return all(each.node_id in members and members[each.node_id].is_part_time for each in survivors)
+
+
+def _part_time_text(services: Services, survivors: tuple[Survivor, ...]) -> str:
+    """Explain a recovery in which no always-on node takes part."""
+    if not _are_part_time(services, survivors):
+        return ""
+    name = _name(services, survivors[0].node_id)
+    return (
+        f". {name} is part-time: it lacks the changes that were made while it was away, and would become always-on. "
+        "If it is only away from its network, do not recover"
+    )
+
+
+async def _wait_for_promotion(services: Services, best: NodeId, deadline: float) -> str:
+    """Wait until the new leader has made itself always-on, and return a sentence about that."""
+    with trio.move_on_at(deadline):
+        while not services.ledger.state.members[best].is_always_on:
+            await services.pulse.wait_after(services.pulse.count)
+        return f", and {_name(services, best)} is always-on"
+    return f"; run `freecloud nodes set {_name(services, best)} --always-on`"
 
 
 def _row(services: Services, survivor: Survivor, best: Survivor) -> SurvivorDocument:
@@ -185,6 +210,7 @@ async def recover(call: Call) -> Recovered:
     leader = next((survivor.leader for survivor in survivors if survivor.leader is not None), None)
     lacking = _lacking(services, survivors, lost)
     loss = f". COMMITTED DATA WAS LOST: {lacking}" if lacking else ""
+    needs_promotion = _are_part_time(services, survivors)
     stays = survivors[0].node_id if leader is None else None
     for remains in lost.values():  # first: a copied home takes part in them again as soon as the ledger has named it
         await services.group_recovery.recover(remains, stays=stays, deadline=deadline)
@@ -196,7 +222,8 @@ async def recover(call: Call) -> Recovered:
     await services.group_recovery.see_through(lost, deadline=deadline)
     opened = services.ledger.state.mesh
     epoch = epoch_number(opened.epoch) if opened is not None else wanted["epoch"]
-    text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{loss}"
+    role = await _wait_for_promotion(services, best, deadline) if needs_promotion else ""
+    text = f"recovered the mesh from the Raft log of {_name(services, best)}; it is now in epoch {epoch}{role}{loss}"
     return {"epoch": epoch, "leader": _name(services, best), "text": text}
 
 

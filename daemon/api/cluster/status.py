@@ -9,9 +9,11 @@ from math import inf
 import trio
 
 from consensus.ledger.records import Member, MemberStatus, ReleaseState
+from consensus.ledger.voters import is_stopping
 from consensus.raft.quorum import is_quorum
 from consensus.replica.epochs import epoch_number
 from daemon.api.backup.backup import restore_warnings
+from daemon.api.cluster.availability import add_availability
 from daemon.api.cluster.upgrade import reported_level, upgrade_document
 from daemon.api.operations import Call, Operation
 from daemon.api.services import Services
@@ -20,6 +22,7 @@ from daemon.base.tasks import warnings_of
 from daemon.cluster.discovery.address_book import has_moved
 from daemon.cluster.member_status import living_in, observed, state_of
 from daemon.cluster.membership import LIED
+from daemon.cluster.roles import size_warning
 from daemon.documents.apps import AppSummary
 from daemon.documents.nodes import NodeState
 from daemon.documents.status import AppCounts, DatabaseUse, NodeCounts, Quorum, SandboxProblem, SeenNode, Status
@@ -79,6 +82,7 @@ def status_document(services: Services) -> Status:
         "alerts": [],
         "alerted_warnings": [],
     }
+    add_availability(services, status)
     if (postgres := services.postgres.health()) is not None:
         status["postgres"] = postgres.notice()
     if services.alerts.monitor is not None:
@@ -123,6 +127,7 @@ def _sees(services: Services, members: Iterable[Member]) -> list[SeenNode]:
                     "version": seen.record.program_version if seen.record else None,
                     "feature_level": reported_level(services.ledger.state, member),
                     "asleep": services.sleep.is_resting(member.node_id),
+                    "part_time": member.is_part_time,
                     "direct": seen.direct,
                     "heard_s": seen.heard_s,
                 }
@@ -207,7 +212,7 @@ def _node_warnings(services: Services) -> list[str]:
     found = []
     for member in services.ledger.state.active_members().values():
         seen = observed(services, member.node_id)
-        if member.status is MemberStatus.DRAINING:
+        if member.status is MemberStatus.DRAINING and not (member.is_part_time and is_stopping(member)):
             is_stopped = seen.state == "left"
             found.append(f"{member.name} {'was stopped with `freecloud down`' if is_stopped else 'is draining'}")
         if member.status is MemberStatus.DRAINING and (day := dict(member.labels).get(LIED)) and not member.trusted:
@@ -215,7 +220,9 @@ def _node_warnings(services: Services) -> list[str]:
                 f"{member.name} failed a storage audit on {day}: it claimed chunks that it does not have; see "
                 "`freecloud nodes remove`"
             )
-        if seen.state == "down":
+        if member.is_part_time:
+            found += _part_time_warnings(services, member)
+        elif seen.state == "down":
             found.append(f"{member.name} is down; see `freecloud nodes why {member.name}`")
         elif not seen.direct:
             found.append(
@@ -223,6 +230,12 @@ def _node_warnings(services: Services) -> list[str]:
                 f"{member.name}`"
             )
     return found
+
+
+def _part_time_warnings(services: Services, member: Member) -> list[str]:
+    if member.node_id not in services.ledger.quorum().voters:
+        return []
+    return [f"{member.name} is part-time but still a voter; keep it running until an always-on node has taken over"]
 
 
 def _volume_warnings(services: Services) -> list[str]:
@@ -241,13 +254,8 @@ def _warnings(services: Services, apps: list[AppSummary]) -> list[str]:
         found.append("this node has no data yet: it is fetching the cluster state from the other nodes")
     if notice := services.not_named():
         found.append(notice)
-    trusted = [member for member in state.active_members().values() if member.trusted]
-    if len(trusted) == 1:
-        found.append("only one node: its data is lost if it fails; add a second with `freecloud invite`")
-    elif len(trusted) == 2:
-        found.append(
-            "only two nodes: data survives the loss of one, but writes need both; add a third to tolerate a failure"
-        )
+    if warning := size_warning(state.active_members().values()):
+        found.append(warning)
     quorum = services.ledger.quorum()
     if not quorum.has_leader:
         own_address = services.config.advertise or services.addresses["mesh"]

@@ -97,7 +97,9 @@ def _quorum_warnings(services: Services) -> list[str]:
     if _ends_quorum(services):
         stopped = [node for node in quorum.voters if node in members and is_stopping(members[node])]
         cure = ""
-        if me in stopped:
+        if all(members[node].is_part_time for node in running):
+            cure = f". {names(running)} cannot take over, as part-time nodes do not vote"
+        elif me in stopped:
             cure = (
                 f". To keep {names(running)} writable instead, start this node, run `freecloud nodes drain NAME` for "
                 f"{names(stopped)}, and stop it again"

@@ -89,7 +89,7 @@ async def _hand_over(services: Services, drain: bool, emit: Emit[StopLine]) -> l
         from daemon.api.apps.volumes_hooks import snapshot_before_stop
 
         warnings = await snapshot_before_stop(services, lambda text: emit(_line(text)))
-    if services.ledger.is_leader and others:
+    if services.ledger.is_leader and any(members[node].is_always_on for node in others):
         await emit(_line("transferring leadership"))
         try:
             await services.ledger.transfer_leadership(deadline=deadline_in(5))

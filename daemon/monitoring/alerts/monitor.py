@@ -77,7 +77,8 @@ class Monitor:
         me, has_leader = state.members.get(core.identity.node_id), self._ledger.leader is not None
         name = me.name if me else core.config.name
         reached = [] if has_leader else [state.members[node_id] for node_id in living_in(core)]
-        is_first = all(name <= each.name for each in reached if each.trusted)
+        # A part-time node without a leader is usually just away from its network.
+        is_first = not (me and me.is_part_time) and all(name <= each.name for each in reached if each.is_always_on)
         return Situation(
             wall_ms(),
             self._mesh_id(),

@@ -73,6 +73,8 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
     member, name = node.member, node.member.name
     if member.status is MemberStatus.DRAINING and node.state not in LIVING:
         return
+    if member.is_part_time and node.state not in LIVING:
+        return
     if node.state in ("left", "asleep") or not member.seen_alive:
         return
     if node.state in ("down", "unknown", "failed"):
@@ -84,6 +86,8 @@ def check_node(seen: Observation, node: NodeFacts) -> None:
     hint = f"free some space on {name}; run `freecloud status` there for details"
     if node.record is None or node.state not in LIVING:
         seen.unsure.add((DISK_FULL, name))
+    elif DISK_FULL in node.conditions and member.is_part_time:
+        seen.add(Finding(DISK_FULL, name, WARNING, f"the disk of node {name} is full, so its copy falls behind", hint))
     elif DISK_FULL in node.conditions:
         seen.add(Finding(DISK_FULL, name, CRITICAL, f"the disk of node {name} is full, so it rejects writes", hint))
     elif not member.trusted and not node.is_hosted and node.record.disk_free_bytes == 0:
@@ -156,7 +160,7 @@ def count_short_partitions(state: LedgerState, nodes: Sequence[NodeFacts]) -> tu
         return 0, 0
     draining = {node.member.node_id for node in nodes if node.member.status is MemberStatus.DRAINING}
     present = draining | {node.member.node_id for node in nodes if node.state in (*LIVING, "away")}
-    able = {each.member.node_id for each in nodes if each.member.trusted} - draining
+    able = {each.member.node_id for each in nodes if each.member.is_always_on} - draining
     want = min(COPIES, sum(node in table.nodes or (node in offers and offers[node].takes) for node in able))
     here = {index for index, node in enumerate(table.nodes) if node in present}
     short = gaining = 0

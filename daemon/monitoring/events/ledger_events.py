@@ -10,6 +10,7 @@ from consensus.ledger.apply_table import APPLY
 from consensus.ledger.ledger_entries import (
     Admit,
     Assign,
+    ChangeMember,
     Entry,
     ForPart,
     MarkBack,
@@ -59,7 +60,9 @@ class LedgerEvents:
             self._note(kind, text)
 
 
-TOLD = frozenset({Admit, MarkOut, MarkBack, OpenEpoch, PutRelease, SetApp, ScaleApp, RemoveApp, Assign, Unassign})
+TOLD = frozenset(
+    {Admit, ChangeMember, MarkOut, MarkBack, OpenEpoch, PutRelease, SetApp, ScaleApp, RemoveApp, Assign, Unassign}
+)
 
 
 class _EventEmittingState(LevelCheckedState):
@@ -92,6 +95,8 @@ class _EventEmittingState(LevelCheckedState):
         match entry:
             case Admit(token_id=token_id, member=member):
                 return "node.joined", f"{member.name} joined with invite {token_id}"
+            case ChangeMember(node_id=node_id, may_vote=bool(may_vote)):
+                return "node.role", f"{self._name(node_id)} is {'always-on' if may_vote else 'part-time'} now"
             case MarkOut(node_id=node_id, reason=reason):
                 return "node.out", f"{self._name(node_id)} is out of service and its apps move to other nodes: {reason}"
             case MarkBack(node_id=node_id):

@@ -1,0 +1,121 @@
+"""The parts of `status` that say which nodes the mesh can lose, and how far part-time nodes are behind."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from math import inf
+
+import trio
+
+from consensus.ledger.records import Member
+from consensus.raft.messages import Configuration
+from consensus.raft.quorum import is_quorum
+from daemon.api.services import Services
+from daemon.base.clock import wall_ms
+from daemon.cluster.member_status import living_in, observed
+from daemon.cluster.own_record import INDEX_STEP
+from daemon.cluster.roles import BATTERY, count_absences, suggestion
+from daemon.documents.status import PartTimeCopy, Status, Tolerance
+from mesh.names import NodeId
+from mesh.transports.address import is_url
+
+POSITION_S = 120.0
+"""A connected node that has not pulled the log from this one for so long follows another node."""
+
+
+def add_availability(services: Services, status: Status) -> None:
+    members, living = services.ledger.state.active_members(), living_in(services)
+    if services.ledger.leader is not None:
+        status["tolerance"] = _tolerance(services, members, living)
+    part_time = sorted((member for member in members.values() if member.is_part_time), key=lambda each: each.name)
+    if part_time:
+        status["part_time"] = [_copy(services, member, member.node_id in living) for member in part_time]
+    if suggestions := _suggestions(services, members):
+        status["suggestions"] = suggestions
+
+
+def needed_nodes(
+    groups: Sequence[Configuration], living: Collection[NodeId], relayed: Mapping[NodeId, Collection[NodeId]]
+) -> set[NodeId]:
+    """Return the nodes whose failure would end the quorum of a Raft group that has one.
+
+    Args:
+        relayed: For each relay that no other can replace, the nodes that are reached only through it.
+    """
+    needed = set()
+    for group in groups:
+        if is_quorum(group, [*living]):
+            for node in {*group.all_voters(), *relayed}.intersection(living):
+                if not is_quorum(group, [*set(living).difference([node], relayed.get(node, ()))]):
+                    needed.add(node)
+    return needed
+
+
+def _tolerance(services: Services, members: Mapping[NodeId, Member], living: set[NodeId]) -> Tolerance:
+    groups = [services.ledger.configuration, *(each.group.configuration for each in services.groups.hosted.values())]
+    relayed: dict[NodeId, list[NodeId]] = {}
+    if sum(any(map(is_url, members[node].addresses)) for node in living) < 2:  # another gateway would take over
+        for node in services.peers.linked():
+            if (via := services.peers.path_status(node).relay) is not None:
+                relayed.setdefault(via, []).append(node)
+    needed = needed_nodes(groups, living, relayed)
+    spare = [len(living & group.voters) - (len(group.voters) // 2 + 1) for group in groups]
+    return {
+        "can_lose": sorted(members[node].name for node in living - needed if members[node].trusted),
+        "needs": sorted(members[node].name for node in needed),
+        "failures": max(0, min(spare)),
+    }
+
+
+def _copy(services: Services, member: Member, is_living: bool) -> PartTimeCopy:
+    ledger = services.ledger
+    if member.node_id == services.identity.node_id:
+        is_connected = ledger.leader is not None
+        away_s, entries = ledger.age(), 0 if is_connected else None
+    else:
+        is_connected = is_living
+        away_s, entries = _away_s(services, member), _entries_behind(services, member, is_living)
+    return {
+        "name": member.name,
+        "is_connected": is_connected,
+        "behind_s": 0.0 if is_connected else None if away_s == inf else round(away_s, 1),
+        "entries_behind": entries,
+        "missing_chunks": None,
+        "stale_shards": 0,
+        "is_full": False,
+    }
+
+
+def _away_s(services: Services, member: Member) -> float:
+    """Return the time since a node was last heard. After a restart, only the cluster state knows when it left."""
+    heard_s, out = observed(services, member.node_id).heard_s, services.ledger.state.outs.get(member.node_id)
+    out_s = None if out is None else max(0.0, (wall_ms() - out.since_ms) / 1000)
+    return max((each for each in (heard_s, out_s) if each is not None), default=inf)
+
+
+def _entries_behind(services: Services, member: Member, is_living: bool) -> int | None:
+    """Count exactly if the node pulls the log from this one. Otherwise use the rounded index that it gossips."""
+    applied, record = services.ledger.state.applied, observed(services, member.node_id).record
+    gossiped = -1 if record is None else record.ledger_index
+    index, asked_at = services.ledger.host.observer_positions.get(member.node_id, (-1, -inf))
+    if index >= max(0, gossiped) and (not is_living or trio.current_time() - asked_at < POSITION_S):
+        return max(0, applied - index)
+    if record is None:
+        return None
+    return 0 if is_living and applied - gossiped < 2 * INDEX_STEP else max(0, applied - gossiped)
+
+
+def _suggestions(services: Services, members: Mapping[NodeId, Member]) -> list[str]:
+    def battery(node: NodeId) -> bool:
+        record = observed(services, node).record
+        return record is not None and BATTERY in record.conditions
+
+    me, always_on = services.identity.node_id, sum(member.is_always_on for member in members.values())
+    # A machine that is away itself sees the others go down.
+    is_steady = me in members and members[me].is_always_on and not battery(me)
+    found = []
+    for node in services.ledger.quorum().voters:
+        if node in members and members[node].is_always_on:
+            absences = count_absences(services.gossip.why(node), wall_ms()) if is_steady and node != me else 0
+            found.append(suggestion(members[node].name, battery=battery(node), absences=absences, always_on=always_on))
+    return sorted(filter(None, found))

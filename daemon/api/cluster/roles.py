@@ -1,0 +1,125 @@
+"""Routes that make a trusted node part-time or always-on, and report what still has to move."""
+
+from __future__ import annotations
+
+from consensus.groups.placement import wished_voters
+from consensus.ledger.apply_members import last_always_on_refusal
+from consensus.ledger.ledger_entries import ChangeMember, Refused
+from consensus.ledger.records import PART_TIME_LEVEL, Member, MemberStatus
+from consensus.ledger.voters import is_eligible, voter_count
+from daemon.api.body import json_of
+from daemon.api.operations import Call, Operation
+from daemon.api.services import Services
+from daemon.cluster.leader_wait import change_deadline
+from daemon.cluster.level_check import require_level
+from daemon.cluster.member_status import find_member, living_in
+from daemon.cluster.roles import size_warning
+from daemon.documents.nodes import NodeRole
+from daemon.web.validation import schema
+from mesh.errors import MissingError, RefusedError
+
+ROLE = schema(("part_time",), part_time="boolean")
+
+
+async def set_role(call: Call) -> NodeRole:
+    services, ledger = call.services, call.services.ledger
+    part_time = (await json_of(call, ROLE))["part_time"]
+    deadline = change_deadline(services)
+    await ledger.read_barrier(deadline=deadline)
+    member = _trusted_member(services, call.path("name"))
+    if part_time != member.is_part_time:
+        if part_time:
+            require_level(ledger.state, PART_TIME_LEVEL, f"cannot make {member.name} part-time")
+            check_not_last(services, member)
+            _check_successors(services, member)
+        else:
+            _check_running(services, member)
+        entry = ChangeMember(member.node_id, None, None, None, None, not part_time, None, None, None)
+        committed = await ledger.propose(entry, deadline=deadline)
+        await ledger.wait_index(committed.index, deadline=deadline)
+    return await _role_document(services, ledger.state.members[member.node_id])
+
+
+async def get_role(call: Call) -> NodeRole:
+    return await _role_document(call.services, _trusted_member(call.services, call.path("name")))
+
+
+def _trusted_member(services: Services, name: str) -> Member:
+    member = find_member(services, name)
+    if member.status is MemberStatus.REMOVED:
+        raise MissingError(f"{member.name} was removed from the mesh", hint="see `freecloud nodes list`")
+    if not member.trusted:
+        why = "only a trusted node is part-time or always-on; the mesh never waits for an untrusted one"
+        raise RefusedError(f"{member.name} is not trusted", why=why, code="member.untrusted")
+    return member
+
+
+def check_not_last(services: Services, member: Member) -> None:
+    """Raise RefusedError for the last always-on node. The cluster state checks this again when it applies a change."""
+    state = services.ledger.state
+    refusal = last_always_on_refusal(state.members.values(), state.mesh.feature_level if state.mesh else 0, member)
+    if isinstance(refusal, Refused):
+        raise RefusedError(refusal.what, hint=refusal.hint, code=refusal.code)
+
+
+def _check_successors(services: Services, member: Member) -> None:
+    """Raise RefusedError unless the other always-on nodes can form a quorum now."""
+    others = [each for each in services.ledger.state.active_members().values() if each.is_always_on and each != member]
+    able, living = [each for each in others if is_eligible(each)], living_in(services)
+    if sum(each.node_id in living for each in able) <= voter_count(len(able)) // 2:
+        names = ", ".join(sorted(each.name for each in others if each not in able or each.node_id not in living))
+        raise RefusedError(
+            f"making {member.name} part-time would leave the mesh without a quorum",
+            why=f"these always-on nodes are down, draining or still joining: {names}",
+            hint="return them to service, or remove those that will not return",
+            code="member.quorum",
+        )
+
+
+def _check_running(services: Services, member: Member) -> None:
+    """Refuse to rely on a node that is off, because uploads would start to wait for it."""
+    if member.node_id not in living_in(services):
+        raise RefusedError(
+            f"cannot make {member.name} always-on while it is away", hint="start it first", code="member.away"
+        )
+
+
+async def _role_document(services: Services, member: Member) -> NodeRole:
+    state = services.ledger.state
+    pending = _moving_votes(services, member)
+    warnings = [text] if (text := size_warning(state.active_members().values())) else []
+    if member.is_part_time:
+        table = state.layout.table
+        places = range(len(table.places)) if table is not None and member.node_id in table.nodes else ()
+        if table is not None and (held := sum(member.node_id in table.holders(at) for at in places)):
+            pending.append(f"{held} file partitions")
+        if shards := services.shards.left_on(member):
+            pending.append(f"{shards} SQL shards")
+        if state.postgres.server is not None:
+            from daemon.api.cluster.postgres_hooks import drain_progress
+
+            step, postgres_warnings = await drain_progress(services, member)
+            pending += [f"PostgreSQL ({step})"] if step else []
+            warnings += postgres_warnings
+    return {"name": member.name, "part_time": member.is_part_time, "pending": pending, "warnings": warnings}
+
+
+def _moving_votes(services: Services, member: Member) -> list[str]:
+    """List the votes that this node has yet to give up, or to gain if the mesh has room for another voter."""
+    state, voters = services.ledger.state, services.ledger.configuration.all_voters()
+    has_room = len(voters) < voter_count(sum(map(is_eligible, state.active_members().values())))
+    is_moving = member.is_part_time if member.node_id in voters else is_eligible(member) and has_room
+    groups = 0
+    for slot, hosted in services.groups.hosted.items():
+        current = hosted.group.configuration.all_voters()
+        is_wanted = member.node_id in wished_voters(slot, state, current)
+        if member.is_part_time if member.node_id in current else is_wanted:
+            hosted.rouse()  # an idle observer would not notice the change
+            groups += 1
+    return ["its vote"] * is_moving + [f"its votes in {groups} index groups"] * bool(groups)
+
+
+OPERATIONS = (
+    Operation("GET", "/v1/nodes/{name}/role", "read", "Show the progress of a change of role", get_role, NodeRole),
+    Operation("POST", "/v1/nodes/{name}/role", "admin", "Make a node part-time or always-on", set_role, NodeRole, ROLE),
+)
